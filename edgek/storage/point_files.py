@@ -12,25 +12,21 @@ import os
 import posixpath
 import signal
 import stat
-import time
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
 
-from edgek.storage import refusals
+from edgek.storage import attributed_files
 from edgek.storage.files.lookup import located
-from edgek.storage.files.owners import Owner
-from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import Record, Records, serve
 from edgek.storage.files.sending import send_tree, used_bytes
+from edgek.storage.replaced_files import Replaced
 from edgek.storage.trees.by_descriptor import Directories, opened, status_of, walk
 from edgek.storage.trees.errors import Refused, shortened
 from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.open_files import has_writer
 
-KEPT_PREFIX = ".edgek-replaced-"  # of the directory at a volume's top that has the replaced files
 JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
 _OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")
 DISPLACED_MAX = 10  # that are named
@@ -86,18 +82,14 @@ def _read(records: Records, job: Record, _request: Record) -> None:
     path = job["path"]
     with located(job["root"], path) as (directory, name):
         records.send("found", isFolder=name == ".")
-        send_tree(records, directory, name, path, left_out=job["left_out"], describe=_with_acl)
-
-
-def _with_acl(fd: int, mode: int) -> Record:
-    """Return a file's ACL, and the mode that it may have wherever that is not set."""
-    try:
-        acl = os.getxattr(f"/proc/self/fd/{fd}", refusals.ACL)
-    except OSError as error:
-        if error.errno in (errno.ENODATA, errno.EOPNOTSUPP):
-            return {}
-        raise
-    return {"acl": acl.hex(), "mode": refusals.without_acl(mode, acl)}
+        send_tree(
+            records,
+            directory,
+            name,
+            path,
+            left_out=job["left_out"],
+            describe=attributed_files.describe,
+        )
 
 
 def _put(records: Records, job: Record, request: Record) -> None:
@@ -108,18 +100,30 @@ def _put(records: Records, job: Record, request: Record) -> None:
     if _exists(root, posixpath.dirname(path)):
         with located(root, path) as (directory, name):
             _check_replaceable(directory, name, path)
-    receiver = _PutBack(records, root)
+    replaced = Replaced(root)
     mounts = [mount for mount in job["mounts"] if not _is_folder(root, mount["path"])]
-    records.send("checked", freeBytes=_free_bytes(root), kept=receiver.kept, fileMounts=mounts)
+    records.send("checked", freeBytes=_free_bytes(root), kept=replaced.name, fileMounts=mounts)
     records.flush()
     if request["onlyChecks"]:
         return
     _make_parents(root, path)
-    with located(root, path) as (directory, name):
+    receiver = _PutBack(records, replaced)
+    with closing(replaced), located(root, path) as (directory, name):
         receiver.receive(directory, name, path, "")
-    kept = receiver.kept if receiver.counts["replaced"] else ""
-    lost = {"lostMetadata": receiver.lost[:DISPLACED_MAX], "lostCount": len(receiver.lost)}
-    records.send("put", kept=kept, displaced=receiver.displaced, **lost, **receiver.counts)
+    # The command of 2026.12.6 can name only a place in the volume.
+    trashed = (
+        replaced.move_to_trash(**job["trash"]) if job["trash"] and request.get("mayTrash") else {}
+    )
+    records.send(
+        "put",
+        kept=replaced.name if receiver.counts["replaced"] and replaced.name not in trashed else "",
+        trashed=trashed.pop(replaced.name, ""),
+        trashedEarlier=list(trashed.values()),
+        displaced=receiver.displaced,
+        lostMetadata=list(receiver.lost)[:DISPLACED_MAX],
+        lostCount=len(receiver.lost),
+        **receiver.counts,
+    )
 
 
 def _is_folder(root: str, path: str) -> bool:
@@ -189,27 +193,16 @@ def _make_parents(root: str, path: str) -> None:
                     os.chmod(made, stat.S_IMODE(above.st_mode))
 
 
-class _PutBack(Receiver):
-    """Writes a tree with its own owners, modes and access ACLs. Files that it does not have stay,
-    and a file that differs is first hard-linked below `kept`. A file in the place of a folder, or a
-    folder in the place of a file, is moved there."""
+class _PutBack(attributed_files.Exact):
+    """Writes a tree over a live one, whose other files stay. A file that differs is first
+    hard-linked into `replaced`. A file in the place of a folder, or a folder in the place of a
+    file, is moved there."""
 
-    def __init__(self, records: Records, root: str) -> None:
-        super().__init__(records, in_volume=True)
-        self._root = root
-        moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-        self.kept = f"{KEPT_PREFIX}{moment}-{os.urandom(2).hex()}"
+    def __init__(self, records: Records, replaced: Replaced) -> None:
+        super().__init__(records)
+        self._replaced = replaced
         self.counts = Counter(added=0, replaced=0, unchanged=0)
         self.displaced = list[str]()  # the first of the paths that were moved
-        self.lost = list[
-            str
-        ]()  # the replaced files that had an ACL or attribute which they now lack
-
-    def _attributes(
-        self, record: Record, parent: os.stat_result, old: os.stat_result | None
-    ) -> tuple[Owner, int]:
-        inherited = parent.st_mode & stat.S_ISGID if record["op"] == "directory" else 0
-        return (record["uid"], record["gid"]), record["mode"] & 0o777 | inherited
 
     def _write(self, record: Record, directory: int, name: str, path: str) -> None:
         old = status_of(directory, name)
@@ -226,15 +219,17 @@ class _PutBack(Receiver):
             super()._write(record, directory, draft, path)
             new, live = _path_in(directory, draft), _path_in(directory, name)
             limit = attributes.mode_limit(live)
-            if _are_equal(directory, draft, name, limit):
+            has_all = attributes.extended(new).items() <= attributes.extended(live).items()
+            if has_all and _are_equal(directory, draft, name, limit):
+                self.lost.pop(posixpath.normpath(path), None)
                 self.counts["unchanged"] += 1
                 return
             with opened(draft, os.O_PATH | os.O_NOFOLLOW, directory) as fd:  # Pods are running.
                 if (mode := os.fstat(fd).st_mode) & ~limit and stat.S_ISREG(mode):
                     os.chmod(f"/proc/self/fd/{fd}", stat.S_IMODE(mode & limit))
             if attributes.extended(live).keys() - attributes.extended(new).keys():
-                self.lost.append(posixpath.normpath(path))
-            with self._place_in_kept(path) as (kept, last):
+                self.lost[posixpath.normpath(path)] = None
+            with self._replaced.place_for(path) as (kept, last):
                 os.link(name, last, src_dir_fd=directory, dst_dir_fd=kept, follow_symlinks=False)
             os.rename(draft, name, src_dir_fd=directory, dst_dir_fd=directory)
             self.counts["replaced"] += 1
@@ -242,35 +237,13 @@ class _PutBack(Receiver):
             with suppress(FileNotFoundError):
                 os.unlink(draft, dir_fd=directory)
 
-    def _complete(self, record: Record, fd: int, path: str, mode: int) -> None:
-        """Also give a new file its ACL, and thereby its original mode."""
-        super()._complete(record, fd, path, mode)
-        if "acl" in record:
-            attributes.try_set(fd, refusals.ACL, bytes.fromhex(record["acl"]))
-
     def _displace(self, directory: int, name: str, path: str) -> None:
-        """Move a folder, a link or a file into `kept`."""
-        with self._place_in_kept(path) as (kept, last):
+        """Move a folder, a link or a file to the replaced ones."""
+        with self._replaced.place_for(path) as (kept, last):
             os.rename(name, last, src_dir_fd=directory, dst_dir_fd=kept)
         self.counts["replaced"] += 1
         if len(self.displaced) < DISPLACED_MAX:
             self.displaced.append(posixpath.normpath(path))
-
-    @contextmanager
-    def _place_in_kept(self, path: str) -> Iterator[tuple[int, str]]:
-        """Yield the directory and the name that a path has below `kept`, which only root can open,
-        and sync that directory afterwards."""
-        *parents, last = PurePosixPath(self.kept, path).parts
-        with opened(self._root, os.O_DIRECTORY) as top, closing(Directories(top)) as folders:
-            for part in parents:
-                with suppress(FileExistsError):
-                    os.mkdir(part, 0o700, dir_fd=folders.innermost)
-                    os.fsync(folders.innermost)
-                folders.push(
-                    os.open(part, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=folders.innermost)
-                )
-            yield folders.innermost, last
-            os.fsync(folders.innermost)
 
 
 def _path_in(directory: int, name: str) -> bytes:

@@ -25,10 +25,10 @@ from edgek.procedures import chooser, local_time
 from edgek.procedures.restore import choice, planning
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.projects.compose.names import dns_name
+from edgek.storage.attributed_files import WithUserAttributes
 from edgek.storage.files.lookup import located
-from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import Records
-from edgek.storage.point_files import quoted, unquoted
+from edgek.storage.point_files import DISPLACED_MAX, quoted, unquoted
 from edgek.storage.trees.by_descriptor import opened, remove_tree
 from edgek.storage.trees.errors import Refused
 from edgek.storage.worker.folders.differences import listed
@@ -231,11 +231,14 @@ def run(plan: FileRestorePlan, console: Console) -> Doc:
         say_lines(console, [f"{plan.what} equals the present one, so no file was changed."])
     else:
         say_lines(console, _result_lines(step.source, plan.what, done, step.restarts()))
+    for entry in done.get("trashedEarlier", ()):
+        say_lines(console, [f"What an earlier restore replaced is now in the trash, as {entry}."])
     if plan.follows_emptying:
         dismiss = f"edgek project dismiss {plan.options.project}"
         say_lines(console, [f"If all the removed files are back now, run: {dismiss}"])
     counts = {key: done[key] for key in ("added", "replaced", "unchanged")} | {"isEqual": is_equal}
-    return {**plan.document(), "kept": done["kept"] and step.source.title(done["kept"]), **counts}
+    kept = done["kept"] and step.source.title(done["kept"])
+    return {**plan.document(), "kept": kept, "trashEntry": done.get("trashed", ""), **counts}
 
 
 def _meanings(text: str, homes: list[str]) -> list[str]:
@@ -328,8 +331,15 @@ def _download(source: PathInPoint, size: int, directory: int, name: str, console
         records.receive()  # The agent first fetches what is in a backup.
         with console.bar("Copying", size) as bar:
             records.on_data = bar.advance
-            receiver = Receiver(records, in_volume=False, umask=umask)
+            receiver = WithUserAttributes(records, in_volume=False, umask=umask)
             receiver.receive(directory, name, source.title(), "")
+    if lost := list(receiver.lost):
+        say_lines(console, [_lost_line(lost[:DISPLACED_MAX], len(lost))])
+
+
+def _lost_line(first: list[str], count: int) -> str:
+    names = listed({"first": first, "count": count})
+    return f"These lack an ACL or attributes that they had: {names}."
 
 
 def _relay(source: PathInPoint, found: Doc, console: Console) -> Doc:
@@ -338,7 +348,7 @@ def _relay(source: PathInPoint, found: Doc, console: Console) -> Doc:
     try:
         with session_at(source.url("read")) as reading:
             is_folder = reading.receive()["isFolder"]
-            with session_at(source.put_url(), onlyChecks=False) as writing:
+            with session_at(source.put_url(), onlyChecks=False, mayTrash=True) as writing:
                 checked = writing.receive()
                 _require_room(found, checked["freeBytes"])
                 kept = checked["kept"] if is_folder else ""
@@ -387,8 +397,12 @@ def _result_lines(source: PathInPoint, what: str, done: Doc, restarts: list[str]
     for path in done.get("displaced", ()):
         yield f"{source.title(path)} had become another kind of file, and was replaced as a whole."
     if lost := [source.title(path) for path in done.get("lostMetadata", ())]:
-        names = listed({"first": lost, "count": done["lostCount"]})
-        yield f"These were replaced, and have lost an ACL or attributes: {names}."
+        yield _lost_line(lost, done["lostCount"])
+    if entry := done.get("trashed"):
+        yield f"What it replaced is kept in the trash, as {entry}."
+        claim = f"{source.project}/replaced"
+        yield f"To read that with `edgek volume cp`, run: edgek volume adopt {entry} --as {claim}"
+        yield f"To remove it, run: edgek volume purge {entry}"
     if done["kept"]:
         yield f"What it replaced is kept in {source.title(done['kept'])}."
     if done["kept"] and not source.claim["only"]:
@@ -398,7 +412,7 @@ def _result_lines(source: PathInPoint, what: str, done: Doc, restarts: list[str]
         yield f"To remove it, run: edgek volume rm -r {shlex.quote(kept)}"
     if restarts and (done["added"] or done["replaced"]):
         yield from (f"To make the service use it, run: {restart}" for restart in restarts)
-    elif done["kept"]:
+    elif done["replaced"]:
         yield "A service that has already read a replaced file may need a restart."
 
 

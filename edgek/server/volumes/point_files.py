@@ -145,7 +145,9 @@ async def put(context: Context, project: Project, request: Request) -> Answer:
             root = await local.ensure(volume)
             if not volume.is_provisioned():
                 root = Path(await local.as_pods_see(str(root)))
-            yield point_files.command("put", root, path, list(_mounts(project, claim, path)))
+            mounts = list(_mounts(project, claim, path))
+            trash = await point_files.trash_for(context, volume, key)
+            yield point_files.command("put", root, path, mounts, trash=trash)
 
     return _session(context, request, writing)
 

@@ -23,6 +23,7 @@ TRASH, REMOVING = f"{MARKER}/trash", f"{MARKER}/removing"
 COPIES, COPY_RECORD = f"{MARKER}/copies", "record.json"  # see `storage/worker/transfer/stored.py`
 STAGED_RECORD = "staged.json"  # takes the place of the record; see `storage/copies/staged.py`
 TO_TRASH = "trash.json"  # in a generation of a copy that is to be kept: its record in the trash
+REPLACED = "replaced-"  # starts the name of an entry of `storage/replaced_files.py` in the trash
 INCOMING = ".edgek-incoming"  # in a volume: the unfinished results of pods, by their uids
 SPARE_BYTES = 16 << 20  # are left free by a copy, because the agent's database may be on its disk
 FREE_SPACE = (
@@ -281,9 +282,15 @@ def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
     return True
 
 
+def make_trash(path: str) -> str:
+    """Create the trash of a class directory unless it exists, and return its path."""
+    make_directories(f"{path}/{TRASH}", _shared_mode(path))
+    return f"{path}/{TRASH}"
+
+
 def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> str:
     """Move a directory into the trash with its record. Return its name, which may get a number."""
-    make_directories(f"{path}/{TRASH}", _shared_mode(path))
+    make_trash(path)
     entry = name
     count = 1
     while os.path.lexists(f"{path}/{TRASH}/{entry}"):

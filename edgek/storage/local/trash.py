@@ -28,7 +28,7 @@ from edgek.host.facts.disk import Room, short_of
 from edgek.storage.context import Context
 from edgek.storage.layout import records
 from edgek.storage.layout.checks import Inspection
-from edgek.storage.layout.on_disk import TRASH
+from edgek.storage.layout.on_disk import REPLACED, TRASH
 from edgek.storage.layout.records import Entry
 from edgek.storage.local.disks import Disks
 from edgek.storage.local.state import VolumeState
@@ -74,6 +74,8 @@ class Trash:
 
     def _why_kept(self, entry: Entry, *, is_unreported: bool) -> str:
         """Return why an entry of the trash must not expire, or "" if it may."""
+        if entry.name.startswith(REPLACED) and entry.volume is None:
+            return "it has files that a restore replaced, until you purge it"
         snapshot = self._context.snapshot
         reason = retention.why_kept(
             entry.volume, snapshot, replica=entry.kind == records.REPLICA, name=entry.name

@@ -10,11 +10,13 @@ from pathlib import Path, PurePosixPath
 
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest, Unavailable
 from edgek.projects.recovery.fetched_points import OtherPoint
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
 from edgek.storage.copies.interface import copy_name
+from edgek.storage.local import room
 from edgek.storage.offsite import layout, read_cache, reader, restoring, sender
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.operations import other_points
@@ -22,6 +24,8 @@ from edgek.storage.operations.context import Context, node_volumes
 from edgek.storage.point_files import JOURNALS, shown
 from edgek.storage.programs import Send, python_module
 from edgek.util import progress
+
+_LABEL_CHARS_MAX = 160
 
 
 def normalized(path: str) -> str:
@@ -38,13 +42,30 @@ def command(
     path: str,
     mounts: Sequence[Mapping[str, object]] = (),
     left_out: Sequence[str] = (),
+    trash: Doc | None = None,
 ) -> list[str]:
-    """Return the command line of the program. `put` says which of the `mounts` are of a file,
-    and `read` omits what is `left_out` below the path."""
-    job = json.dumps(
-        {"verb": verb, "root": str(root), "path": path, "mounts": mounts, "left_out": left_out}
-    )
-    return [*python_module("edgek.storage.point_files"), job]
+    """Return the command line of the program. `read` omits what is `left_out` below the path.
+    `put` says which of the `mounts` are of a file, and moves what it replaces to the `trash`."""
+    job = {"verb": verb, "root": str(root), "path": path}
+    options = {"mounts": mounts, "left_out": left_out, "trash": trash}
+    return [*python_module("edgek.storage.point_files"), json.dumps(job | options)]
+
+
+async def trash_for(context: Context, volume: PersistentVolume, claim: ObjectKey) -> Doc | None:
+    """Return the arguments of `Replaced.move_to_trash`, or None if replaced files must stay.
+
+    Those of a single file stay beside it, which is outside the volume already."""
+    if volume.only():
+        return None
+    local = await node_volumes(context)
+    directory = local.directory_for(volume) or str(context.config.state_dir / DIRECTORY)
+    try:
+        await local.copies.prepare(directory, shared=local.directories().get(directory, False))
+        usable_bytes = await room.require(local, directory, 0, "keep the replaced files")
+    except Unavailable:  # Its disk is missing.
+        return None
+    label = f"{claim.namespace}-{claim.name}"[:_LABEL_CHARS_MAX]
+    return {"directory": directory, "label": label, "usable_bytes": usable_bytes}
 
 
 async def has(context: Context, argv: Sequence[str]) -> Doc:

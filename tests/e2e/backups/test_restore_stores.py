@@ -142,10 +142,11 @@ def test_a_backup_gives_back_files_and_the_project(pair, outside: Path, tmp_path
     said = diary.restore(backup, "--file", str(diary.folder / "data"), "--yes")
     assert "0 files added, 1 replaced, 1 unchanged" in said
     assert diary.sh("cat /data/page /data/new").split() == ["monday", "new"]
-    copy, remove = re.findall(r"run: (edgek volume .*)", said)
-    diary.node.run("env", "-C", str(outside), *shlex.split(copy))
-    assert (outside / "replaced" / "page").read_text() == "tuesday\n"
-    diary.node.run(*shlex.split(remove))
+    assert "edgek-replaced" not in diary.sh("ls -A /data")
+    adopt, _ = re.findall(r"run: (edgek volume .*)", said)
+    diary.node.run(*shlex.split(adopt))
+    assert diary.node.edgek("volume", "cat", "diary/replaced:page") == "tuesday\n"
+    diary.node.edgek("delete", "pvc", "replaced", "-n", "diary")
     assert "open for writing" in diary.restore(local, "--file=db:open", "--yes", check=False)
     diary.node.edgek("project", "snapshot", "diary")
     said = diary.restore(backup, "--file=data/new", check=False)

@@ -1,5 +1,7 @@
 """`edgek project restore --file`."""
 
+import os
+
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
 
@@ -18,10 +20,16 @@ def test_one_file_is_put_back_and_what_it_replaces_is_kept(site):
     result = site.read(f"{command(site, './files/writes')} --yes")
 
     assert shop.data(FILES) & files == saved != files
-    assert files <= drive.read(shop.folder("n1", result["kept"]))
+    assert sorted(os.listdir(shop.directory(FILES))) == ["added", drive.CONTENT]
     assert (shop.directory(FILES) / "added").read_text() == "new"
     assert db <= shop.data("db")
     assert shop.containers() == boxes
+    (entry,) = (it for it in site.read("edgek volume trash")["items"] if not it["claimUid"])
+    assert entry["name"] == result["trashEntry"]
+    assert "until you purge it" in entry["kept"]
+    assert files <= drive.read(shop.folder("n1", entry["path"]))
+    site.run(f"edgek volume adopt {entry['name']} --as shop/replaced")
+    assert drive.CONTENT in site.run("edgek volume ls shop/replaced:")
 
 
 def test_a_service_that_mounts_the_file_itself_is_to_be_restarted(site):

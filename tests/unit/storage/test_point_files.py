@@ -1,5 +1,6 @@
 """A file or a folder of a point goes back into a volume, and what it replaces is kept."""
 
+import fcntl
 import io
 import json
 import os
@@ -19,31 +20,36 @@ from edgek.procedures.restore.one_file import _pass_tree
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes
+from edgek.storage.attributed_files import WithUserAttributes
 from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import Records
+from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.operations.point_files import command
-from edgek.storage.refusals import ACL
+from edgek.storage.refusals import ACL, ACLS
+from edgek.storage.replaced_files import PREFIX
 from edgek.storage.trees.by_descriptor import opened
 from edgek.storage.trees.errors import Refused
+from edgek.storage.worker.attributes import extended
 from tests.support import privileges
+from tests.support.storage import deep_trees
 from tests.support.storage.acls import acl
 
 TAKEN_AT = "2026-01-01T00:00:00Z"
 
 
-def run(verb, root, path, tree=b"", mounts=(), prefix=()):
-    request = json.dumps({"op": "request", "onlyChecks": False}).encode() + b"\n"
-    argv = [*prefix, *command(verb, root, path, mounts)]
+def run(verb, root, path, tree=b"", mounts=(), prefix=(), trash=None):
+    request = json.dumps({"op": "request", "onlyChecks": False, "mayTrash": True}).encode() + b"\n"
+    argv = [*prefix, *command(verb, root, path, mounts, trash=trash)]
     done = subprocess.run(argv, input=request + tree, capture_output=True, check=True)
     return Records(io.BytesIO(done.stdout), io.BytesIO())
 
 
-def put_back(point, volume, path, *prefix):
+def put_back(point, volume, path, *prefix, trash=None):
     reading = run("read", point, path)
     reading.receive()
     tree = io.BytesIO()
     _pass_tree(reading, Records(io.BytesIO(), tree))
-    answer = run("put", volume, path, tree.getvalue(), prefix=prefix)
+    answer = run("put", volume, path, tree.getvalue(), prefix=prefix, trash=trash)
     answer.receive()
     return answer.receive()
 
@@ -99,7 +105,83 @@ def test_an_acl_that_cannot_be_set_stays_or_is_named_and_leaves_no_more_rights(t
     assert (modes, done["unchanged"]) == ([0o640, 0o660], 1)
     source = source_of(".")._replace(claim={"name": "data", "place": "", "only": ""})
     lines = one_file._result_lines(source, "It", done, [])
-    assert "These were replaced, and have lost an ACL or attributes: 'data:edited'." in lines
+    assert "These lack an ACL or attributes that they had: 'data:edited'." in lines
+
+
+def test_files_and_folders_get_their_attributes_back_and_inherit_no_acl(tmp_path):
+    point = tree(tmp_path / "point", **{"up/a": "old", "untagged": "1", "tagged": "1"})
+    volume = tree(tmp_path / "volume", untagged="1", tagged="1")
+    for name in ("up", "up/a", "untagged"):
+        os.setxattr(point / name, "user.tags", b"holiday \xff")
+    os.setxattr(point / "up", ACLS[1], acl(group=4, mask=6, others=4, users={7: 0}))
+    (point / "up/a").chmod(0o444)
+    os.setxattr(volume / "tagged", "user.later", b"1")
+    os.setxattr(volume, ACLS[1], acl(group=4, mask=6, others=4, users={8: 6}))
+
+    done = put_back(point, volume, ".")
+
+    assert (done["added"], done["replaced"], done["unchanged"], done["lostCount"]) == (1, 1, 1, 0)
+    for name in ("up", "up/a", "untagged"):
+        assert extended(os.fsencode(volume / name)) == extended(os.fsencode(point / name))
+    assert os.listxattr(volume / "tagged") == ["user.later"]
+
+    reading = run("read", point, "up")
+    reading.receive()
+    with opened(str(tmp_path), os.O_DIRECTORY) as directory:  # as with --to
+        WithUserAttributes(reading, in_volume=False).receive(directory, "out", "out", "")
+    assert [os.listxattr(tmp_path / name) for name in ("out", "out/a")] == [["user.tags"]] * 2
+
+
+@pytest.fixture(params=["renamed", "copied"])
+def class_directory(request, tmp_path):
+    """A class directory, and the prefix of a command for which it may be another mount."""
+    (directory := tmp_path / "class").mkdir()
+    if request.param == "renamed":
+        return directory, ()
+    if privileges.lacking():
+        pytest.skip(privileges.lacking())
+    bind = 'mount --bind "$0" "$0" && exec "$@"'
+    return directory, ("unshare", "--mount", "sh", "-c", bind, str(directory))
+
+
+def test_what_is_replaced_leaves_the_volume_for_the_trash(tmp_path, class_directory):
+    directory, prefix = class_directory
+    point = tree(tmp_path / "point", **{"up/a": "old"})
+    left = {f"{PREFIX}left/b": "earlier", f"{PREFIX}busy/c": "of a running restore"}
+    volume = tree(tmp_path / "volume", **{"up/a": "new", **left})
+    os.setxattr(volume / "up/a", "user.tags", b"new")
+    trash = {"directory": str(directory), "label": "blog-data", "usable_bytes": 1 << 20}
+
+    with opened(str(volume / f"{PREFIX}busy"), os.O_DIRECTORY) as busy:
+        fcntl.flock(busy, fcntl.LOCK_EX)
+        done = put_back(point, volume, "up", *prefix, trash=trash)
+
+    assert (done["kept"], sorted(os.listdir(volume))) == ("", [f"{PREFIX}busy", "up"])
+    kept = directory / TRASH / done["trashed"] / "up/a"
+    assert (kept.read_text(), os.getxattr(kept, "user.tags")) == ("new", b"new")
+    (earlier,) = done["trashedEarlier"]
+    assert (directory / TRASH / earlier / "b").read_text() == "earlier"
+
+
+@pytest.mark.parametrize("class_directory", ["copied"], indirect=True)
+def test_what_the_trash_has_no_room_for_stays_in_the_volume(tmp_path, class_directory):
+    directory, prefix = class_directory
+    point, volume = tree(tmp_path / "point", a="old"), tree(tmp_path / "volume", a="new")
+    trash = {"directory": str(directory), "label": "blog-data", "usable_bytes": 2}
+    done = put_back(point, volume, "a", *prefix, trash=trash)
+    assert (volume / done["kept"] / "a").read_text() == "new"
+    assert (done["trashed"], os.listdir(directory / TRASH)) == ("", [])
+
+
+def test_a_path_with_more_levels_than_descriptors_is_put_back(tmp_path):
+    deep = "d/" * 250 + deep_trees.path_of(3500)
+    point, volume = tree(tmp_path / "point", other=""), tree(tmp_path / "volume", other="")
+    deep_trees.put(point, deep, "old")
+    deep_trees.put(volume, deep, "new")
+    done = put_back(point, volume, ".", "prlimit", "--nofile=200")
+    texts = [deep_trees.read(top, deep) for top in (volume, volume / done["kept"])]
+    deep_trees.remove(point, volume)
+    assert texts == ["old", "new"]
 
 
 def test_a_sparse_file_keeps_its_holes_and_needs_no_room_for_them(tmp_path):
