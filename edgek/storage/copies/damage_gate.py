@@ -83,8 +83,7 @@ class DamageGate:
         place = str(data.parents[1] if data.name == "data" else data.with_name(f".{data.name}"))
         where = f"{what} on node {self._context.config.node_name}"
 
-        async def compare(*, mends: bool) -> Answer:
-            job = jobs.DAMAGE(place=place, within=within, mends=mends)
+        async def compare(job: jobs.Call[Answer]) -> Answer:
             with progress.step("Checking the copy"):
                 found = await self._copies.workers.query(f"check {what}", job)
             if replaces and found["topmost"] is None:
@@ -97,7 +96,7 @@ class DamageGate:
             elif not Path(place).name.startswith(replicas.PREFIX):
                 contents = jobs.CHECK_TO_RESTORE(place=place, within=within)
                 await self._copies.workers.query(f"check {what}", contents)
-        found = await compare(mends=False)
+        found = await compare(jobs.DAMAGE(place=place, within=within))
         if not found["count"]:
             passed[key] = []
             return []
@@ -114,7 +113,7 @@ class DamageGate:
                 claim=claim.name,
             )
         # A directory's wrong owner or mode must neither be restored nor keep its files back.
-        found = await compare(mends=True)
+        found = await compare(jobs.MEND_DIRECTORIES(place=place, within=within))
         self._refusals[key] = refusal._replace(digest=found["digest"])
         passed[key] = found["topmost"] or []
         return list(passed[key])

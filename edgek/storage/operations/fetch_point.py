@@ -28,6 +28,7 @@ from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.storage.worker import jobs
+from edgek.util import progress
 from edgek.util.classes import asdict, frozen
 from edgek.util.tasks.nursery import tasks
 
@@ -155,8 +156,11 @@ class Fetch:
                 source=str(data),
                 only=volume.only(),
                 record=asdict(copy),
+                live=await self.local.points.live_folder(uid),
             )
-            await self.local.copies.workers.run(f"keep the fetched files of the claim {claim}", job)
+            what = f"keep the fetched files of the claim {claim}"
+            with progress.step("Comparing the files"):
+                await self.local.copies.workers.run(what, job)
         if is_new:  # Its listing was just made from its files.
             self.findings.damaged[Checked(await self.local.copies.path(key))] = []
         await self.local.ledger.note(key, uid)

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
         contents,
         differences,
         draft,
+        fetched,
         in_place,
         open_files,
         rewind,
@@ -43,7 +44,6 @@ if TYPE_CHECKING:
     from edgek.storage.worker.transfer import (
         damage,
         digests,
-        fetched,
         receiver,
         repairs,
         sender,
@@ -55,6 +55,7 @@ else:
     contents = _Unloaded("folders.contents")
     differences = _Unloaded("folders.differences")
     draft = _Unloaded("folders.draft")
+    fetched = _Unloaded("folders.fetched")
     in_place = _Unloaded("folders.in_place")
     open_files = _Unloaded("folders.open_files")
     rewind = _Unloaded("folders.rewind")
@@ -62,7 +63,6 @@ else:
     survey = _Unloaded("folders.survey")
     digests = _Unloaded("transfer.digests")
     damage = _Unloaded("transfer.damage")
-    fetched = _Unloaded("transfer.fetched")
     receiver = _Unloaded("transfer.receiver")
     repairs = _Unloaded("transfer.repairs")
     sender = _Unloaded("transfer.sender")
@@ -131,7 +131,7 @@ ACTIVATE = _change("activate", stored.activate)
 DUPLICATE = _change("duplicate", stored.duplicate)
 DISCARD = _change("discard", stored.discard)
 REMOVE = _change("remove", stored.remove)
-KEEP = _change("keep", fetched.keep)
+KEEP = _change("keep", fetched.keep, confines=True)
 
 # Checks and repairs
 DAMAGE = _query("damage", damage.compare)
@@ -139,6 +139,7 @@ CHECK_TO_RESTORE = _query("check_to_restore", content_check.before_restore)
 CHECK_CONTENTS = _query("check_contents", content_check.check_all, confines=True)
 COMPLETE_DIGESTS = _query("complete_digests", digests.complete_log)
 PRESENT = _query("present", damage.present)
+MEND_DIRECTORIES = _query("mend_directories", repairs.mend_directories)
 REFETCH = _change("refetch", repairs.refetch)
 DIGESTS = _query("digests", contents.digests)
 COMPARE_DIGESTS = _query("compare_digests", contents.compare, confines=True)

@@ -90,7 +90,9 @@ def _survey(folder: str, target: str, **_: Any) -> survey.Survey:
     )
 
 
-def _keep(directory: str, name: str, source: str, only: str, record: dict[str, Any]) -> None:
+def _keep(
+    directory: str, name: str, source: str, only: str, record: dict[str, Any], live: str
+) -> None:
     """As `fetched.keep`, without the list of files."""
     place = stored.lock(directory, name)
     if on_disk.read_copy(place):
@@ -103,7 +105,7 @@ def _keep(directory: str, name: str, source: str, only: str, record: dict[str, A
     on_disk.write(f"{place}/{on_disk.COPY_RECORD}", {**record, **sizes, "generation": 1})
 
 
-def _damage(place: str, within: str = ".", mends: bool = False) -> damage.Answer:
+def _damage(place: str, within: str = ".") -> damage.Answer:
     """As `damage.compare`. The size in the copy's record stands for its listing."""
     if on_disk.read_copy(place) is None and f"/{on_disk.TRASH}/" in place:
         return damage.compare(place)
@@ -148,6 +150,7 @@ def _contents(**_: Any) -> dict[str, Any]:
 
 _CHECKS = {
     "damage": _damage,
+    "mend_directories": _damage,
     "digests": _digests,
     "compare_digests": _compare_digests,
     "check_contents": _contents,

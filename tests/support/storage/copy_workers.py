@@ -121,6 +121,11 @@ class Point(Replica):
             **whole | scope,
         )
 
+    def keep(self, fetched, first="pass"):
+        """Make the tree `fetched`, in the class directory, this snapshot."""
+        job = {"directory": str(self.directory), "name": self.name, "record": {"claim_uid": "u"}}
+        _run(first, "keep", source=str(fetched), only="", live=str(self.source), **job)
+
     def survey(self):
         """Return what a rewind of the whole source to this snapshot would do."""
         whole = {"only": "", "basis": "", "parts": [""], "spared": [], "left_out": []}

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import chdir, suppress
 from typing import TypedDict
 
@@ -29,6 +29,9 @@ OTHER_CONTENTS = "has other contents than were copied"
 NO_LISTING = "has a listing that cannot be read"  # It is said of the root.
 
 
+Visit = Callable[[bytes, os.stat_result], None]
+
+
 class Answer(TypedDict):
     compared: int  # files and directories
     count: int  # of those that are damaged
@@ -41,19 +44,21 @@ class Answer(TypedDict):
 class Damage:
     """How the generation in a directory differs from its listing."""
 
-    def __init__(self, generation: str) -> None:
+    def __init__(self, generation: str, visit: Visit | None = None) -> None:
+        """`visit` gets each listed file that is there, parents first. The working directory is then
+        the generation. It must raise no OSError, which would count as a lost listing."""
         self.compared = 0
         self.problems = dict[bytes, str]()  # by path, parents first
         self.directories = dict[bytes, Entry]()  # those that have only another owner or mode
         self.lacks_listing = False
         try:
             with chdir(generation):  # A path may be too long to have a prefix.
-                self._compare()
+                self._compare(visit)
         except OSError, Unreadable:
             self.lacks_listing = True
             self.problems = {ROOT: NO_LISTING}
 
-    def _compare(self) -> None:
+    def _compare(self, visit: Visit | None) -> None:
         records = Records(".")
         unsure = records.unsure()
         skipped = records.skipped()
@@ -72,6 +77,8 @@ class Damage:
                 unseen.discard(path)
                 self.problems[path] = UNREADABLE
                 continue
+            if status and visit:
+                visit(path, status)
             if path in rotten and status and stat.S_ISREG(status.st_mode):
                 self.problems[path] = OTHER_CONTENTS
             if (status and entry.describes(status)) or path in unsure:
@@ -123,27 +130,22 @@ def difference(entry: Entry, status: os.stat_result | None, skipped: set[bytes])
     return "was modified after it was copied"
 
 
-def compare(place: str, within: str = ".", mends: bool = False) -> Answer:
-    """Compare the complete generation of a replica or snapshot. A running pass ends first.
-
-    Only `mends` changes it: the directories first get their listed owners and modes. A replica's
-    spare tree may have damage of its own, so the next pass must compare all of that with this."""
+def compare(place: str, within: str = ".") -> Answer:
+    """Compare the complete generation of a replica or snapshot. A running pass ends first."""
     if os.path.basename(place).startswith(".") and on_disk.read_copy(place) is None:
         # It is a trash entry of a release that kept no listings.
         return Answer(compared=0, count=0, first=[], topmost=[], digest="", claim_uid="")
     with locked(place):
         generation = complete(place)
+        # A replica's spare tree may have damage of its own, so the next pass must compare it whole.
         with suppress(OSError):
             spare_note.remove(place)
-        record = on_disk.read_copy(place) or {}
-        for path, entry in Damage(generation).directories.items() if mends else ():
-            with chdir(generation), suppress(PermissionError):  # It may be a host user's now.
-                os.chown(path, entry.uid, entry.gid)
-                os.chmod(path, stat.S_IMODE(entry.mode))
-        found = Damage(generation)
-        if mends:
-            found.directories.clear()  # Those that are left keep their files back.
-        return found.answer(top_of(generation, within), record.get("claim_uid", ""))
+        return Damage(generation).answer(top_of(generation, within), claim_of(place))
+
+
+def claim_of(place: str) -> str:
+    """Return the uid of a copy's claim, or ""."""
+    return str((on_disk.read_copy(place) or {}).get("claim_uid", ""))
 
 
 def top_of(generation: str, within: str) -> bytes:

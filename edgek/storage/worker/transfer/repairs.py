@@ -1,4 +1,5 @@
-"""Has a replica's next pass mend the damage that `damage.py` finds."""
+"""Mends the damage that `damage.py` finds: at once for directories, or else in a replica's next
+pass."""
 
 from __future__ import annotations
 
@@ -10,9 +11,30 @@ from contextlib import chdir, suppress
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, listing
 from edgek.storage.worker.listing import ROOT, Entry
-from edgek.storage.worker.transfer.damage import Damage
-from edgek.storage.worker.transfer.generation import LISTING, REFETCH, UNSURE, Records, locked
+from edgek.storage.worker.transfer.damage import Answer, Damage, claim_of, top_of
+from edgek.storage.worker.transfer.generation import (
+    LISTING,
+    REFETCH,
+    UNSURE,
+    Records,
+    complete,
+    locked,
+)
 from edgek.storage.worker.transfer.skipped import write_skipped
+
+
+def mend_directories(place: str, within: str = ".") -> Answer:
+    """Give a copy's directories their listed owners and modes, and return the damage that is left.
+    A directory that could not be mended then counts as damaged with all of its files."""
+    with locked(place):
+        generation = complete(place)
+        for path, entry in Damage(generation).directories.items():
+            with chdir(generation), suppress(PermissionError):  # It may be a host user's now.
+                os.chown(path, entry.uid, entry.gid)
+                os.chmod(path, stat.S_IMODE(entry.mode))
+        found = Damage(generation)
+        found.directories.clear()
+        return found.answer(top_of(generation, within), claim_of(place))
 
 
 def refetch(place: str, paths: Sequence[str]) -> None:

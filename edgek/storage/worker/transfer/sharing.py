@@ -7,7 +7,9 @@ is only ever removed by unlinking, and whatever makes a volume of a snapshot cop
 from __future__ import annotations
 
 import errno
+import os
 import shutil
+import stat
 from contextlib import suppress
 
 from edgek.storage.layout import on_disk
@@ -31,11 +33,13 @@ def seed(place: str, basis: str) -> set[bytes] | None:
         if record is None:
             return None
         model = f"{basis}/{record['generation']}"
-        found = damage.Damage(model)
+        twin = _Twin(model, first)
+        found = damage.Damage(model, twin.add)  # One walk both checks and links the files.
         if found.lacks_listing:
+            host.remove(first)
             return None
         try:
-            spare.link_tree(model, first)
+            twin.finish()
             for name in (LISTING, UNSURE):
                 shutil.copyfile(f"{model}/{name}", f"{first}/{name}")
             write_skipped(first, Records(model).skipped())
@@ -47,3 +51,36 @@ def seed(place: str, basis: str) -> set[bytes] | None:
             raise
         return set(found.problems)
     return None
+
+
+class _Twin:
+    """A new tree of hard links to the files of the generation `model`. It replaces what an
+    interrupted snapshot has left in the directory `twin`."""
+
+    def __init__(self, model: str, twin: str) -> None:
+        host.remove(twin)
+        os.mkdir(twin)
+        self._model = os.fsencode(f"{model}/")
+        self._twin = os.fsencode(f"{twin}/")
+        self._directories = list[bytes]()
+        self._error: OSError | None = None
+
+    def add(self, path: bytes, status: os.stat_result) -> None:
+        """Link a file of the working directory, or make a directory. `finish` raises its error."""
+        if self._error:
+            return
+        try:
+            if stat.S_ISDIR(status.st_mode):
+                os.mkdir(self._twin + path)
+                self._directories.append(path)
+            else:
+                os.link(path, self._twin + path, follow_symlinks=False)
+        except OSError as error:
+            self._error = error
+
+    def finish(self) -> None:
+        """Give the directories their attributes, now that no link changes their times."""
+        if self._error:
+            raise self._error
+        for path in self._directories:
+            spare.copy_attributes(self._model + path, self._twin + path)

@@ -59,7 +59,7 @@ def _link_paths(ours: bytes, theirs: bytes, paths: Iterable[bytes]) -> None:
             _link(ours + path, theirs + path, is_directory=stat.S_ISDIR(model.st_mode))
     for path in directories:
         if _identity(listing.lstat(ours + path)) == 0:
-            _copy_attributes(ours + path, theirs + path)
+            copy_attributes(ours + path, theirs + path)
 
 
 def _identity(status: os.stat_result | None) -> int | None:
@@ -85,7 +85,7 @@ def link_tree(generation: str, twin: str, *, keeps_versions: bool = False) -> No
         for path, inode in models.items() - present.items():
             _link(ours + path, theirs + path, is_directory=not inode)
         waiting += (path for path, inode in models.items() if not inode)
-        _copy_attributes(ours + directory, theirs + directory)
+        copy_attributes(ours + directory, theirs + directory)
 
 
 def _retire(top: bytes, path: bytes, *, keeps_version: bool) -> None:
@@ -103,7 +103,8 @@ def _link(model: bytes, twin: bytes, *, is_directory: bool) -> None:
         os.link(model, twin, follow_symlinks=False)
 
 
-def _copy_attributes(model: bytes, twin: bytes) -> None:
+def copy_attributes(model: bytes, twin: bytes) -> None:
+    """Give a directory's twin its owner, mode, time and extended attributes."""
     entry = listing.entry(twin, os.lstat(model))
     extended = attributes.extended(model)
     if not attributes.match(os.lstat(twin), entry, extended):
