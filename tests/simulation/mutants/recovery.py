@@ -7,7 +7,7 @@ from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Allocate
 from edgek.controllers.runtime.writes import edit, with_annotations, with_finalizer
 from edgek.controllers.storage import losses, retention, superseded, switch
-from edgek.storage.copies.node import NodeCopies
+from edgek.storage.copies.store import CopyStore
 from edgek.storage.worker.transfer import stored
 
 _account = superseded.account
@@ -26,7 +26,7 @@ def _undo_without_an_epoch(volume, snapshot, gap):
 
 MUTANTS = {
     "a deleted claim's replica is erased at once": (
-        (NodeCopies, "discard", lambda self, name, former=None: self.remove(name)),
+        (CopyStore, "discard", lambda self, name, former=None: self.remove(name)),
     ),
     "undoing a move makes no epoch": (
         (switch, "reinstate", _undo_without_an_epoch),
