@@ -136,7 +136,7 @@ def surviving[F](whole: list[F], newer: list[F], is_read_only: Callable[[F], boo
 
 
 def is_much_smaller(size_bytes: int, former_bytes: int) -> bool:
-    """A fresh clone of the project, or a first start without data, leaves such a folder."""
+    """Return whether a folder has lost most of its size, as after a fresh clone of the project."""
     return size_bytes < min(former_bytes / 2, former_bytes - SMALL_BYTES)
 
 

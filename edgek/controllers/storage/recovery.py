@@ -218,7 +218,7 @@ def disk_problem(node: str, directory: str, snapshot: Snapshot) -> str:
 
 
 def class_name(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
-    """A claim that names no class may have lost the volume that would tell."""
+    """Return the class for the claim's next volume, also if it names none and has no volume."""
     if name := replicas.folder_class(claim, snapshot):
         return name
     name = claims.class_name(claim, snapshot)

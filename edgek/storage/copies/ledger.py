@@ -30,8 +30,8 @@ log = logging.getLogger(__name__)
 
 LINGER_S = 600.0  # for which an interrupted export or snapshot can be resumed
 UNCLAIMED_S = 24 * 3600.0  # of uptime, for a move or a claim that is absent without a tombstone
-RESTORE = "restore"  # is noted like the uid of an absent claim, for a folder of `restoring`
-COMPLETE = "complete"  # a file in such a folder
+RESTORE = "restore"  # the owner of a folder into which `offsite/restoring.py` fetches a backup
+COMPLETE = "complete"  # a file in such a folder, which says that the fetch has finished
 
 
 class Ledger:
@@ -45,7 +45,10 @@ class Ledger:
         self._unwanted_since: dict[str, float] = {}
 
     async def note(self, key: str, uid: str) -> None:
-        """Record a copy or a path, so that `sweep` removes it once its owner `uid` is gone."""
+        """Record a copy or a path, so that `sweep` removes it once its owner is gone.
+
+        `uid` is that of a claim or a move, or RESTORE. "" marks something unfinished or temporary,
+        which is removed once it has not been in use for LINGER_S."""
         self._noted[key] = uid
         if uid and key.startswith(SNAPSHOT_PREFIX):
             self._volumes.lacking_digests.add(key)
@@ -65,7 +68,7 @@ class Ledger:
                 self._unwanted_since.pop(key, None)
 
     def is_busy(self, key: str) -> bool:
-        """Return whether a block of `using` has this key."""
+        """Return whether a running command has marked this key with `using`."""
         return key in self._busy
 
     def is_in_use(self, key: str) -> bool:
@@ -100,7 +103,7 @@ class Ledger:
 
     @asynccontextmanager
     async def staging(self, directory: str) -> AsyncIterator[Path]:
-        """Yield an unused path in a class directory, and remove whatever is left there."""
+        """Yield an unused path in a class directory. It is removed at the end of the block."""
         volumes = self._volumes
         shared = volumes.directories().get(directory, False)
         inspection = await volumes.inspect_directory(directory, shared)
@@ -127,14 +130,14 @@ class Ledger:
             yield
 
     async def discard_unused(self, prefix: str) -> None:
-        """Remove the paths that earlier attempts have left, as this one may need the space."""
+        """Remove the unused paths with this prefix, which earlier attempts have left."""
         left = [key for key in self._noted if key.startswith(prefix) and key not in self._busy]
         with self.using(*left):
             for key in left:
                 await self.discard(key)
 
     async def note_inherited(self, directory: str) -> None:
-        """Register the snapshots that an earlier installation left on a disk with `sweep`."""
+        """Record the snapshots that an earlier installation has left in a directory."""
         for key, record in (await self._volumes.disks.change("copies", directory)).items():
             if record and key.startswith(SNAPSHOT_PREFIX) and key not in self._noted:
                 await self.note(key, record["claim_uid"])
@@ -173,7 +176,7 @@ class Ledger:
         trash."""
         if key.startswith("/"):
             assert self._context.root is not None
-            if self._noted.get(key) == RESTORE:  # Nobody may take half of it for the whole.
+            if self._noted.get(key) == RESTORE:  # A half-removed one must not look complete.
                 await self._context.root.remove(Path(key, COMPLETE))
             await self._context.root.remove(Path(key))
         else:

@@ -61,7 +61,7 @@ class Replacement:
         names: Mapping[str, str],
         finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
     ) -> None:
-        """As `replace_all`, with the data of the snapshots that are named by their claims' uids."""
+        """As `replace_all`, with the data of snapshots. `names` has them by their claims' uids."""
         spared = dict[str, Sequence[str]]()
 
         async def fill(new: PersistentVolume) -> None:

@@ -35,7 +35,7 @@ class Backup:
     command: str  # brings back the claim itself
 
     def is_named(self, name: str) -> bool:
-        """The command of 2026.12.6 asks for it by its own snapshot, and not by its point."""
+        """Return whether it has this name. The command of 2026.12.6 uses its snapshot's id."""
         return name in (short_name(self.copy), f"{BACKUP}-{self.snapshot}")
 
 

@@ -130,8 +130,8 @@ def _standings(
 
 
 async def _await_deletions(context: Context, key: ObjectKey) -> None:
-    """Wait a while for the volumes that follow a deleted claim of this name. Until they have, the
-    trash lacks the newest data, and an older entry would pass for it."""
+    """Wait a while until the volumes of a deleted claim of this name are deleted too. Before that,
+    the trash lacks the newest data, and an older entry would be listed as the best."""
     snapshot = context.cache.snapshot
     with trio.move_on_after(DELETION_WAIT_S), context.cache.changes((PersistentVolume,)) as changes:
         while any(
@@ -168,8 +168,8 @@ def _listed(
 def _is_fenced(
     claim: PersistentVolumeClaim, copy: KnownCopy, snapshot: Snapshot, now: float
 ) -> bool:
-    """Return whether the copy is a replica of a lost node whose pods end with their leases. The
-    copy's node knows whether those have run out, and then needs no force."""
+    """Return whether the copy is a replica of a volume on a lost node, whose pods stop when their
+    leases run out. The replica's node can tell when they have, so --force is not needed."""
     volume = claims.volume_of(claim, snapshot)
     if volume is None or recovery.promotable(claim, copy, snapshot) is None:
         return False

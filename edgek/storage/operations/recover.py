@@ -119,15 +119,15 @@ async def switch_to_copy(
 
 
 def _why_outdated(copy: KnownCopy, bound: Sequence[PersistentVolume]) -> str:
-    """Say that a replica has data which a restore of the project has taken back, or return ""."""
+    """Return a warning if the copy is a replica from before the project's last restore, or ""."""
     if copy.kind != REPLICA:
         return ""
     return next(filter(None, (rewinds.why_outdated(volume, copy.epoch) for volume in bound)), "")
 
 
 def _earlier_gaps(project: str, copy: KnownCopy, snapshot: Snapshot) -> list[str]:
-    """Name the writes from before a snapshot that it lacks, and that the present data has because
-    a restore was undone."""
+    """Return the earlier spans of time whose writes a snapshot lacks although the present data has
+    them. That happens if it was taken between a restore and the undoing of that restore."""
     if copy.kind != SNAPSHOT or copy.time is None:
         return []
     present = timeline.gaps_at(project, snapshot)

@@ -128,8 +128,8 @@ def _is_claim_bound(context: Context, key: ObjectKey) -> bool:
 
 
 def spare_name(key: ObjectKey, epoch: int, snapshot: Snapshot) -> str:
-    """Return an unused claim name for the data that a claim had in an epoch. Those of two epochs
-    differ, so that a command which names one still works after the other."""
+    """Return an unused claim name for the data that a claim had in an epoch. Each epoch gets its
+    own, so that the printed commands for two epochs can both be run."""
     ends = (f"-old-{number}" if number > 1 else "-old" for number in itertools.count(epoch))
     names = (key.name[: NAME_CHARS_MAX - len(end)].rstrip("-.") + end for end in ends)
     return next(name for name in names if snapshot.find(key._replace(name=name)) is None)
