@@ -2,7 +2,7 @@
 
 A copy is a claim's data at an epoch and a time, in a store. A point is a project's copies of one
 instant, and is ranked as one copy with the time of its oldest part. Whatever chooses or orders
-either calls `ranked`, in the agent and in the command.
+either calls `ranked`, in the agent and in the command. `docs/dev/data-model.md` has the terms.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ GROUPS = {
     "Reference": """
         cli configuration fields compose-keys annotations verdicts metrics limits performance
     """,
-    FOR_DEVELOPERS: "first-change architecture adding-a-kind formats test-hosts soak",
+    FOR_DEVELOPERS: "first-change architecture data-model adding-a-kind formats test-hosts soak",
 }
 TOPICS = [topic for topics in GROUPS.values() for topic in topics.split()]
 # Other names for a page, or for its section with that heading.

@@ -139,8 +139,9 @@ def assert_defined(path, name):
         scope = defined[part]
 
 
-def test_the_architecture_names_only_files_and_functions_that_exist():
-    page = (ROOT / "edgek" / "docs" / "dev/architecture.md").read_text()
+@pytest.mark.parametrize("topic", ["architecture", "data-model"])
+def test_a_page_on_the_code_names_only_files_and_functions_that_exist(topic):
+    page = (ROOT / "edgek" / "docs" / f"dev/{topic}.md").read_text()
     for path in re.findall(r"`(\w+/[\w/]+\.py)`", page):
         assert any(
             (ROOT / top / path).exists() for top in ("", "edgek", "edgek/server", "edgek/projects")
