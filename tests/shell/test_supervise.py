@@ -17,7 +17,8 @@ from tests.support.paths import ROOT
 
 DEADLINE_S = 20.0  # for the machine to be slow in; nothing here waits that long when it works
 
-# What every child's script starts with.
+# What every child's script starts with. It never calls signal.pause(), which misses a signal that
+# comes just before it.
 CHILD = """
 import os, signal, socket, sys, time
 sys.path.insert(0, {root!r})
@@ -144,7 +145,7 @@ def test_stop_lets_the_child_finish_and_returns_its_code(supervised):
         signal.signal(signal.SIGTERM, lambda *_: (print("bye", flush=True), os._exit(7)))
         print("up", flush=True)
         while True:
-            signal.pause()
+            time.sleep(0.05)
         """
     )
     assert run.line() == "up"
@@ -199,7 +200,7 @@ def test_the_supervisors_death_stops_the_child(supervised):
         signal.signal(signal.SIGTERM, lambda *_: (print("told", flush=True), os._exit(0)))
         print(os.getpid(), flush=True)
         while True:
-            signal.pause()
+            time.sleep(0.05)
         """
     )
     run.line()
@@ -216,7 +217,7 @@ def test_sockets_kept_are_limited(supervised):
                 store.keep(f"s{index}", sock)
         notifier.ready()
         print(len(store.names), flush=True)
-        signal.pause()
+        time.sleep(0.05)
         """
     )
     assert run.line() == "70"
@@ -232,7 +233,7 @@ def test_strangers_are_not_heard(supervised, tmp_path: Path):
         os.wait()
         notifier.status("main")
         print("said", flush=True)
-        signal.pause()
+        time.sleep(0.05)
         """
     )
     assert run.line() == "said"

@@ -160,7 +160,7 @@ def readiness(project: Project, now: float) -> answers.Readiness:
 
 
 def _data_changes(project: Project) -> Iterator[Wait]:
-    """Yield the restores, rollbacks, moves and recoveries that write the project's data, or will."""
+    """Yield all that replaces the project's data or is about to, such as a restore or a move."""
     snapshot = project.snapshot
     attempt = project_attempts.under_way(project.name, snapshot)
     if attempt and attempt.group.purpose == group_record.RESTORE:
