@@ -17,7 +17,8 @@ import errno
 import os
 import stat
 from collections.abc import Callable, Container, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import wraps
 
 from edgek.storage.trees.by_descriptor import opened
 from edgek.storage.trees.limit import PATH_BYTES_MAX, PathTooLong
@@ -47,6 +48,7 @@ def walk(
             raise PathTooLong(path[start + 1 :])
         if visit:
             visit(path)
+        status = None
         try:
             status = os.lstat(path)
             if stat.S_ISDIR(status.st_mode):
@@ -58,6 +60,8 @@ def walk(
                 continue
             if root and path == root + b"/lost+found":
                 continue
+            if status:  # The caller may know better why the directory cannot be read.
+                yield path, status
             raise
         yield path, status
 
@@ -79,3 +83,18 @@ def short_path(directory: str) -> Iterator[str]:
             if isinstance(error.filename, bytes | str):
                 error.filename = os.fsdecode(error.filename).replace(short, directory, 1)
             raise
+
+
+def with_short_paths[**P, R](job: Callable[P, R]) -> Callable[P, R]:
+    """Give a job that is not confined the `short_path` of its `folder`, `source` and `draft`."""
+
+    @wraps(job)
+    def run(*positional: P.args, **named: P.kwargs) -> R:
+        with ExitStack() as stack:
+            for key in ("folder", "source", "draft"):
+                path = named.get(key)
+                if isinstance(path, str) and os.path.isdir(path):
+                    named[key] = stack.enter_context(short_path(path))
+            return job(*positional, **named)
+
+    return run

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import cache
 from typing import TypedDict
 
+from edgek.storage.trees.by_path import with_short_paths
 from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.in_place import has_links, is_same, names_in, walk
 from edgek.storage.worker.listing import lstat
@@ -53,6 +54,7 @@ def untouched(folder: str, parts: Sequence[str], spared: Sequence[str]) -> list[
     return sorted(paths)
 
 
+@with_short_paths
 def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
     """Return those of the named files or directories that differ between folder and source."""
 
@@ -67,16 +69,21 @@ def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
     return [name for name in names if lstat(f"{folder}/{name}") and has_changes(name)]
 
 
+@with_short_paths
 def losing_metadata(folder: str, source: str, parts: Sequence[str], spared: Sequence[str]) -> Names:
     """Return the files that `in_place.put` replaces, and whose metadata no new file can get."""
 
     @cache
+    def is_linked(name: str) -> bool:
+        return has_links(f"{source}/{name}", f"{folder}/{name}")
+
     def is_copied_anew(name: str) -> bool:
         """Return whether `put` replaces this path for its hard links, or for those of a parent."""
-        if name in parts and os.path.isdir(f"{folder}/{name}"):
-            return False
-        is_parent_copied = name not in (*parts, "") and is_copied_anew(os.path.dirname(name))
-        return is_parent_copied or has_links(f"{source}/{name}", f"{folder}/{name}")
+        while name not in (*parts, ""):
+            if is_linked(name):
+                return True
+            name = os.path.dirname(name)
+        return not (name in parts and os.path.isdir(f"{folder}/{name}")) and is_linked(name)
 
     names = []
     with suppress(PermissionError):  # The restore itself explains that.
@@ -94,6 +101,7 @@ def losing_metadata(folder: str, source: str, parts: Sequence[str], spared: Sequ
     return shortened(names)
 
 
+@with_short_paths
 def compare(folder: str, source: str, part: str, since: float, own: Sequence[str]) -> Differences:
     """Compare a part of a folder with the source, into which its data was moved at `since`.
 

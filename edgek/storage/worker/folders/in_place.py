@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 
+from edgek.storage.trees import by_path
 from edgek.storage.worker import attributes, cp, host, listing
 from edgek.storage.worker.folders.late_edits import DRAFT, Guard, is_partial_copy
 from edgek.storage.worker.listing import SNAPSHOTS, lstat, tree
@@ -25,6 +26,7 @@ _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
 _NAMES_MAX = 2000  # in one command
 
 
+@by_path.with_short_paths
 def check(
     folder: str,
     parts: Sequence[str],
@@ -141,12 +143,32 @@ def _copy_attributes(new: str, old: str) -> None:
 
 
 def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
-    """Remove the names and copy them again. A file that is saved in between is not overwritten."""
+    """Remove the names and copy them again. A file that is saved in between is not overwritten.
+
+    What has metadata that a new file could not get is restored where it is."""
+    kept = _replace_others(new, old, names, guard)
+    for source, live, status in kept:  # The list grows meanwhile.
+        if stat.S_ISDIR(status.st_mode):
+            kept += _replace_others(source, live, {*names_in(source), *names_in(live)}, guard)
+    for source, live, status in reversed(kept):
+        _restore_attributes(source, live, status)
+
+
+def _replace_others(
+    new: str, old: str, names: set[str], guard: Guard
+) -> list[tuple[str, str, os.stat_result]]:
+    """Replace those names that need not stay. Return both paths and the live status of the rest."""
+    kept = []
     ordered = list[str]()
     limits = dict[bytes, int]()
     for name in sorted(names):
         marked = [file[0] for file in tree(f"{old}/{name}") if attributes.irreplaceable(*file)]
-        if not (marked and _keep(f"{new}/{name}", f"{old}/{name}", guard)):
+        source, live = f"{new}/{name}", f"{old}/{name}"
+        if marked and _may_stay(source, live):
+            kept.append((source, live, os.lstat(live)))
+        elif marked and _is_limited(source, live):
+            _copy_atomically(source, live, guard)
+        else:
             ordered.append(name)
             limits |= {path: attributes.mode_limit(path) for path in marked}
     for name in ordered:
@@ -157,25 +179,28 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
             cp.archive(copies, "--no-clobber", "-t", old, "--", *copies)
     for path, limit in limits.items():
         attributes.narrow(path, limit)
+    return kept
 
 
-def _keep(new: str, old: str, guard: Guard) -> bool:
-    """Restore a tree or an unchanged file where it is, for the metadata that a new file could not
-    get. Return whether that was done. A file whose ACL limits its successor is never absent."""
-    wanted, status = lstat(new), os.lstat(old)
-    is_directory = stat.S_ISDIR(status.st_mode)
-    if wanted is None and not is_directory:
+def _may_stay(new: str, old: str) -> bool:
+    """Return whether a directory, a device or an unchanged file can be restored where it is."""
+    status = os.lstat(old)
+    if lstat(new) is None and not stat.S_ISDIR(status.st_mode):
         return attributes.is_device(status)
-    if has_links(new, old):
+    return not has_links(new, old) and (lstat(new) is None or is_same(new, old))
+
+
+def _is_limited(new: str, old: str) -> bool:
+    """Return whether a file's ACL limits the mode of its successor. It is then never absent."""
+    if not _are_files(new, old) or has_links(new, old):
         return False
-    if wanted and not is_same(new, old):
-        limit = attributes.mode_limit(os.fsencode(old))
-        if is_limited := bool(wanted.st_mode & ~limit) and _are_files(new, old):
-            _copy_atomically(new, old, guard)
-        return is_limited
-    if is_directory:
-        _replace(new, old, {*names_in(new), *names_in(old)}, guard)
-    if wanted:
+    return bool(os.lstat(new).st_mode & ~attributes.mode_limit(os.fsencode(old)))
+
+
+def _restore_attributes(new: str, old: str, status: os.stat_result) -> None:
+    """Give a file that has stayed, and had this status, the attributes of its copy. A directory
+    without a copy is removed, unless something has stayed in it."""
+    if wanted := lstat(new):
         path = os.fsencode(old)
         entry = listing.entry(path, wanted)
         extended = attributes.restorable(os.fsencode(new), path)
@@ -183,7 +208,8 @@ def _keep(new: str, old: str, guard: Guard) -> bool:
         if acl and entry.mode == attributes.without_acl(status.st_mode, acl):
             entry = entry._replace(mode=status.st_mode)  # The copy's is narrower for lack of it.
         attributes.apply(path, entry, extended)
-    return wanted is not None or bool(names_in(old))
+    elif stat.S_ISDIR(status.st_mode) and not names_in(old):
+        os.rmdir(old)
 
 
 def has_links(new: str, old: str) -> bool:
@@ -194,15 +220,12 @@ def has_links(new: str, old: str) -> bool:
 
 def remove(top: str, guard: Guard) -> None:
     """Remove a file or a tree, and check each file with `guard` just before its removal."""
-    waiting = [top]
-    directories = list[str]()
-    while waiting:
-        path = waiting.pop()
-        if _is_directory(path):
+    directories = list[bytes]()
+    for path, status in tree(top):
+        if stat.S_ISDIR(status.st_mode):
             directories.append(path)
-            waiting += (f"{path}/{name}" for name in os.listdir(path))
-        elif lstat(path):
-            guard.check(path)
+        else:
+            guard.check(os.fsdecode(path))
             os.unlink(path)
     for path in reversed(directories):
         os.rmdir(path)
@@ -236,12 +259,10 @@ def walk(
             waiting += (os.path.join(part, n) for n in names_in(f"{top}/{part}") if n != _LOST)
         else:
             waiting.append(part)
-    waiting = [name for name in waiting if name not in spared and name != SNAPSHOTS]
-    while waiting:
-        name = waiting.pop()
-        if status := lstat(f"{top}/{name}"):
-            yield name, status
-            waiting += (f"{name}/{child}" for child in names_in(f"{top}/{name}"))
+    prefix = os.fsencode(f"{top}/")
+    for name in sorted(set(waiting) - {*spared, SNAPSHOTS}):
+        for path, status in tree(prefix + os.fsencode(name)):
+            yield os.fsdecode(path.removeprefix(prefix)), status
 
 
 def _is_directory(path: str) -> bool:

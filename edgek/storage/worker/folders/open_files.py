@@ -12,10 +12,12 @@ import stat
 from collections.abc import Sequence
 from contextlib import ExitStack
 
+from edgek.storage.trees.by_path import with_short_paths
 from edgek.storage.worker.folders.differences import Names, shortened
 from edgek.storage.worker.folders.in_place import walk
 
 
+@with_short_paths
 def find(folder: str, parts: Sequence[str], spared: Sequence[str]) -> Names:
     """Return the files that `in_place.put` would replace while they are open for writing."""
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.

@@ -2,13 +2,16 @@
 
 import json
 import os
+import stat
 import subprocess
 
 import pytest
 
 from edgek.storage.copies.workers import worker_command
+from edgek.storage.trees.limit import PATH_BYTES_MAX
 from tests.integration.storage.copies.folder_trees import files, tree
 from tests.support import privileges
+from tests.support.storage import deep_trees
 from tests.support.storage.copy_workers import mounted
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
@@ -32,6 +35,34 @@ def test_a_projects_own_files_stay_and_the_rest_is_replaced_with_its_owners(tmp_
         assert files(folder) == {**own, "compose.override.yml": "old", "db/rows": "old"}
     found = (folder / "db/rows").stat()
     assert (found.st_uid, found.st_gid) == (999, 998)
+
+
+def test_the_longest_path_is_checked_and_replaced(tmp_path):
+    longest = deep_trees.path_of(PATH_BYTES_MAX - 1)
+    for name in ("folder", "source"):
+        deep_trees.put(tree(tmp_path / name, {"other": ""}), longest, name)
+    assert work("check", tmp_path / "folder", tmp_path / "source", replaces=True) == ""
+    assert work("put", tmp_path / "folder", tmp_path / "source") == ""
+    assert deep_trees.read(tmp_path / "folder", longest) == "source"
+
+
+def test_a_device_stays_below_more_folders_than_the_stack_has_frames(tmp_path):
+    folder, source = (
+        tree(tmp_path / "folder", {"a": "new"}),
+        tree(tmp_path / "source", {"a": "old"}),
+    )
+    deep = folder / ("d/" * 60)
+    tree(deep, {"later": ""})
+    tree(folder, {"d/empty/later": ""})
+    os.mknod(deep / "null", stat.S_IFCHR | 0o666, os.makedev(1, 3))
+    argv = worker_command("put", folder=str(folder), parts=[""], source=str(source))
+    argv[argv.index("-c") + 1] = argv[argv.index("-c") + 1].replace(
+        "; main()",
+        "; import edgek.storage.worker.folders.in_place; sys.setrecursionlimit(60); main()",
+    )
+    subprocess.run(argv, stdin=subprocess.DEVNULL, check=True)
+    assert (files(folder), os.listdir(deep)) == ({"a": "old"}, ["null"])
+    assert os.listdir(folder / "d") == ["d"]
 
 
 def test_only_the_parts_change_and_a_link_leads_nowhere_else(tmp_path):
