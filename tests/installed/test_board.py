@@ -92,18 +92,6 @@ def watch_members(host: Host) -> None:
     threading.Thread(target=watch, daemon=True).start()
 
 
-def protect_replicas(host: Host, protecting: Step) -> None:
-    """Only the owner may allow the long freeze that a large project needs here, so follow that
-    remedy once if it is printed."""
-    first = reader.try_on_a_terminal(host, protecting, PATIENCE_S)
-    if first.returncode:
-        *_, remedy = re.findall(
-            r"`(edgek patch volumereplica/[^`]*freezeLimit[^`]*)`", first.stdout
-        )
-        type_in(host, f"sudo {remedy}")
-        type_in(host, protecting)
-
-
 def settle(host: Host) -> None:
     host.run(f"edgek wait --settled --timeout {PATIENCE_S}s", timeout_s=PATIENCE_S)
 
@@ -231,7 +219,7 @@ def test_a_sweep_brings_its_results(cellar, attic):
 
 def test_the_project_fails_over(cellar, attic):
     protecting, failing_over = readme.steps(readme.REPLICAS)
-    protect_replicas(cellar, protecting)
+    type_in(cellar, protecting)  # It asks whether this project may have a long freeze.
     assert_is_unharmed(cellar)
     assert_is_unharmed(attic)
 

@@ -90,6 +90,7 @@ class VolumeReplicaStatus:
     node: str | None = None  # The node that receives the passes.
     copy: ReplicaCopy | None = None
     problem: str | None = None  # Why the latest pass failed.
+    needed_freeze: Duration | None = None  # As that pass measured it, if it exceeds `freezeLimit`.
     # What the passes of the last day wrote to the copy's disk, scaled to a day. These two start
     # anew when the agent of the volume's node does.
     written_bytes_per_day: int | None = None

@@ -87,7 +87,7 @@ def protect(
         from edgek.procedures.protect import setup  # It is slow to import.
 
         agree = partial(consent.agree, console, yes=yes, dry_run=dry_run, form=form)
-        wanted = setup.ProtectOptions(address, replicas, kit, credentials, timeout_s)
+        wanted = setup.ProtectOptions(address, replicas, kit, credentials, timeout_s, yes)
         plan = setup.plan(client, wanted, console, agree)
         agree(plan.lines())
         kit_path, proof, problems = setup.run(client, plan, console)

@@ -15,7 +15,7 @@ from edgek.client.http import Client
 from edgek.client.routes import cluster
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
-from edgek.procedures.protect import survey
+from edgek.procedures.protect import long_freeze, survey
 from edgek.util.humanize import binary_size
 
 POLL_S = 1.0  # Each look has the agent judge every replica that lacks its copy.
@@ -36,9 +36,11 @@ def follow(
     *,
     replicas: bool,
     deadline: Deadline,
+    yes: bool,
 ) -> list[str]:
     """Wait for the schedule's run, if one is named, and return what has failed. Raises Failure."""
     patience = Deadline(PATIENCE_S)
+    long_freezes = long_freeze.LongFreezes(client, console, yes=yes)
     claims = (place for place in places if place["claim"])
     titles = {f"claim {p['namespace']}/{p['name']}": survey.title_of(p) for p in claims}
 
@@ -48,6 +50,8 @@ def follow(
 
     try:
         for backup, copies in poll(read, deadline, every_s=POLL_S):
+            if copies.problems and long_freezes.ask():
+                continue
             working = backup.working + copies.working
             if not working and not (copies.problems and patience.left_s):
                 return backup.problems + copies.problems
@@ -112,9 +116,11 @@ def _replicas(client: Client, titles: Mapping[str, str]) -> State:
         if not status.get("copy") or status.get("problem"):
             claim = f"claim {meta['namespace']}/{replica['spec']['claimName']}"
             title = f"replica of {titles.get(claim, claim)}"
-            verdicts[title] = site.verdict(
-                client, "volumereplicas", meta["namespace"], meta["name"]
-            )
+            verdict = site.verdict(client, "volumereplicas", meta["namespace"], meta["name"])
+            if long_freeze.is_allowed(replica) and status["problem"] in verdict["reason"]:
+                # The agent has yet to take that problem back.
+                verdict = {"state": "Settling", "reason": "going on with its new limit"}
+            verdicts[title] = verdict
     return State(
         [f"{title}: {v['reason']}" for title, v in verdicts.items() if v["state"] == "Settling"],
         [_problem(title, v) for title, v in verdicts.items() if v["state"] == "Unsettled"],

@@ -26,6 +26,7 @@ class ProtectOptions:
     kit: str | None = None  # the file or folder for the kit
     credentials: str | None = None
     timeout_s: float = 0
+    yes: bool = False  # Nothing is asked, and a long freeze is not allowed.
 
 
 @dataclass(frozen=True)
@@ -73,7 +74,13 @@ def run(client: Client, plan: ProtectionPlan, console: Console) -> ProtectOutcom
     deadline = Deadline(options.timeout_s)
     try:
         problems = progress.follow(
-            client, schedule, plan.places, console, replicas=options.replicas, deadline=deadline
+            client,
+            schedule,
+            plan.places,
+            console,
+            replicas=options.replicas,
+            deadline=deadline,
+            yes=options.yes,
         )
     except Failure:
         say_lines(console, kit_file.reminder(kit_path) if kit_path else ())

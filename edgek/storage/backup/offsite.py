@@ -16,12 +16,12 @@ from attrs import evolve
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.share import normal_path
+from edgek.controllers.claims import freeze_limits
 from edgek.controllers.storage import places
 from edgek.errors import NotFound, Unavailable
 from edgek.host.mounts.protected import Protected
 from edgek.storage.backup import images, projects
 from edgek.storage.backup.context import Context, Job, Progress, ProjectJob
-from edgek.storage.copies.freeze import longer_freeze
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.offsite import layout, remarks, sender
@@ -113,7 +113,7 @@ def _advising_limit(schedule: BackupSchedule) -> Iterator[None]:
         yield
     except Unavailable as error:
         if needed_s := error.facts.get("freeze_s"):
-            error.hint = longer_freeze(schedule.key, float(needed_s))
+            error.hint = freeze_limits.remedy(schedule.key, float(needed_s))
         raise
 
 

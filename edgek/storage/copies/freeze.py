@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
-from math import ceil, inf
+from math import inf
 from pathlib import Path
 
 import trio
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.volumereplica import FREEZE_LIMIT_MAX
 from edgek.api.meta import ObjectKey
-from edgek.api.remedies.advice import command
 from edgek.cluster.cache import claims
 from edgek.errors import Unavailable
 from edgek.host.mounts.cleanup import pause_pid
@@ -123,16 +120,6 @@ async def _freeze(
                 hint="raise the freeze limit: `freezeLimit` of a replica or a schedule, or "
                 "`--freeze-limit` of a command",
             ).with_facts(freeze_s=str(limit_s))
-
-
-def longer_freeze(key: ObjectKey, needed_s: float) -> str:
-    """Return the remedy for a replica or a schedule whose freeze needs at least so long."""
-    if needed_s >= FREEZE_LIMIT_MAX.seconds:
-        return "no limit is that long, so put the volume on a faster disk or on one with reflinks"
-    advised_s = ceil(min(2 * needed_s, FREEZE_LIMIT_MAX.seconds))
-    patch = json.dumps({"spec": {"freezeLimit": f"{advised_s}s"}})
-    raising = command("patch", key, "--type=merge", "-p", patch)
-    return f"to allow it, as an administrator run `{raising}`"
 
 
 @asynccontextmanager

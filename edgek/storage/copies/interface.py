@@ -20,6 +20,11 @@ TEMPORARY = "tmp."  # starts the name of the snapshot behind an export or a clon
 Pause = Callable[[], AbstractAsyncContextManager[object]]
 
 
+class NotPaused(Exception):
+    """A `Pause` raises this at its end if the pass inside it must not count as the last one. The
+    transfer then enters the pause again for another, with the same workers."""
+
+
 @frozen(kw_only=True)
 class Copy:
     """The record of a complete copy."""
@@ -72,6 +77,7 @@ class Progress:
     phase: str  # Copying, Finishing (the last pass), or Restoring
     done_bytes: int
     total_bytes: int  # 0 while it is unknown
+    unwatched: str = ""  # as in `Copy`
 
 
 def copy_name(uid: str, name: str) -> str:

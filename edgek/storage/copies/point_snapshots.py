@@ -127,7 +127,10 @@ class Points:
             if stops is not None:
                 await self._stop(project_of(taking.volumes), stops)
                 stops = None
-                return await self._run_frozen(taking.volumes, passes)
+                if await self._run_frozen(taking.volumes, passes):
+                    return True
+                await passes.again()
+                taking.record({})
             has_stopped_all = True
             await stop_all()
             await passes.run()

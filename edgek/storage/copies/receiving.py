@@ -147,7 +147,7 @@ def _is_lasting_snapshot(name: str, claim_uid: str) -> bool:
 
 def _refuse_old_stream(offer: Mapping[str, Any], node: str) -> None:
     """Raise Unavailable if the sender's stream is older than this version reads."""
-    if offer.get("version", 1) < wire.VERSION:
+    if offer.get("version", 1) < wire.OLDEST_VERSION:
         raise Unavailable(
             f"node {node} runs a version of edgek that is too old to send copies to this one",
             hint=f"upgrade edgek on node {node}",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
+from typing import NamedTuple
 
 import trio
 
@@ -12,7 +13,7 @@ from edgek.api.results import NoRoom
 from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable, first_of
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT, Session
 from edgek.network.pacing import Pacer
-from edgek.storage.copies.interface import Pause, Progress
+from edgek.storage.copies.interface import NotPaused, Pause, Progress
 from edgek.storage.worker import wire
 from edgek.storage.worker.wire import CHUNK_BYTES, HEAD, Message
 
@@ -111,6 +112,12 @@ class Frames:
             self._buffer += data
 
 
+class Sent(NamedTuple):
+    record: Message  # of the complete copy
+    # The pause raised NotPaused, and the receiver is of 2026.12.6, which cannot make another pass.
+    is_premature: bool
+
+
 async def send(
     sender: Worker,
     receiver: End,
@@ -119,10 +126,9 @@ async def send(
     pacer: Pacer,
     progress: Callable[[Progress], None],
     check_source: Callable[[], Awaitable[object]],
-) -> Message:
-    """Relay a transfer at the source, pausing the volume for the last pass, and return the record
-    of the complete copy. The worker keeps reading a directory that was taken away, so
-    `check_source` must raise if that has happened."""
+) -> Sent:
+    """Relay a transfer at the source, and pause the volume for the last pass. The worker keeps
+    reading a directory that was taken away, so `check_source` must raise if that has happened."""
     frames = Frames(receiver, what)
 
     async def pass_on(frame: bytes) -> None:
@@ -137,9 +143,7 @@ async def send(
             if message.get("do") == "error":
                 raise error_of(what, message)
             if message.get("do") == "progress":
-                done = message["done"]
-                total = message["total"]
-                progress(Progress(phase=message["phase"], done_bytes=done, total_bytes=total))
+                progress(_progress_in(message))
             elif wanted(message):
                 return message, frame
             else:
@@ -152,20 +156,42 @@ async def send(
             failure = await sender.failure(f"{what}: at the source")
             raise failure or ended(what)
 
+    async def last_pass() -> tuple[bytes, bool]:
+        """Relay passes up to one in a real pause. Return the frame that asks to commit it, and
+        whether that is premature."""
+        while True:
+            _, frame = await until(lambda message: bool(message.get("last")))
+            try:
+                async with pause() if pause else nullcontext():
+                    await pass_on(frame)
+                    commit, frame = await until(lambda message: message.get("do") == "commit")
+            except NotPaused:
+                if "version" not in commit:
+                    return frame, True
+                await pass_on(wire.message("again"))
+            else:
+                return frame, False
+
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(outward)
-            _, frame = await until(lambda message: bool(message.get("last")))
-            async with pause() if pause else nullcontext():
-                await pass_on(frame)
-                _, frame = await until(lambda message: message.get("do") == "commit")
+            frame, is_premature = await last_pass()
             await check_source()
             await pass_on(frame)  # Only now is it known that the pause lasted.
             done, _ = await until(lambda message: message.get("do") == "done")
             nursery.cancel_scope.cancel()
     except ExceptionGroup as errors:
         raise first_of(errors) from None
-    return dict(done["copy"])
+    return Sent(dict(done["copy"]), is_premature)
+
+
+def _progress_in(message: Message) -> Progress:
+    return Progress(
+        phase=message["phase"],
+        done_bytes=message["done"],
+        total_bytes=message["total"],
+        unwatched=message.get("unwatched", ""),
+    )
 
 
 async def receive(worker: Worker, sender: Connection, pacer: Pacer) -> None:

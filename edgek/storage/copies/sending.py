@@ -13,7 +13,7 @@ from edgek.errors import Conflict
 from edgek.network import pacing
 from edgek.projects.wording import claim_title, is_of_compose
 from edgek.storage.context import Context
-from edgek.storage.copies import relay
+from edgek.storage.copies import relay, together
 from edgek.storage.copies.interface import (
     Copy,
     Pause,
@@ -74,7 +74,8 @@ class Sending:
         A restore point's snapshot has a `basis`: the copy on this node with which it shares its
         unchanged files, or "" if there is none. Its caller has checked the room. It lacks the
         sub-folders in `left_out`. A copy that is meant for a `folder` of `node` goes to its disk.
-        With `stage`, the previous copy stays in place until `switch`.
+        With `stage`, the previous copy stays in place until `switch`. Only then may the pause of a
+        copy on another node raise NotPaused, since a node of 2026.12.6 has to store that pass.
         """
         what = f"copy the volume {volume.metadata.name} to node {node}"
         if (claim := claims.claim_of(volume, self._context.snapshot)) and is_of_compose(claim):
@@ -106,19 +107,23 @@ class Sending:
             job = jobs.SEND(source=source, only=volume.only(), left_out=left_out)
             if left_out:
                 offer["left_out"] = left_out
-            target = (
-                self._receiving.from_here(offer, volume, source, basis)
-                if local
-                else self._peers.connect(offer, node)
-            )
             check = partial(self._check_source, volume)
-            async with target as receiver, await self._workers.start(job) as sender:
-                record = await relay.send(
-                    relay.Worker(sender), receiver, what, pause, pacer, progress, check
+            copy = None
+            while True:
+                target = (
+                    self._receiving.from_here(offer, volume, source, basis)
+                    if local
+                    else self._peers.connect(offer, node)
                 )
+                async with target as receiver, await self._workers.start(job) as sender:
+                    sent = await relay.send(
+                        relay.Worker(sender), receiver, what, pause, pacer, progress, check
+                    )
+                copy = together.after(copy, copy_of(sent.record))
+                if not sent.is_premature:
+                    return copy
         finally:
             self._sending.remove((node, name))
-        return copy_of(record)
 
     async def _check_source(self, volume: PersistentVolume) -> None:
         """Raise Unavailable if a volume was taken away or rewound while it was being copied."""

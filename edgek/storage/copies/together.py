@@ -3,82 +3,114 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 
 import trio
 
 from edgek.errors import first_of
-from edgek.storage.copies.interface import Copy, Pause
+from edgek.storage.copies.interface import Copy, NotPaused, Pause
 from edgek.util.classes import evolve
 
-STALE_S = 10.0  # A volume that has waited longer for the others is copied ahead once more.
+STALE_S = 10.0  # A transfer that has waited longer for the others catches up before the pause.
 
 Transfer = Callable[[Pause], Awaitable[None]]
+
+
+class _Countdown:
+    """Waits until each of several transfers has come to some point."""
+
+    def __init__(self, count: int) -> None:
+        self._missing = count
+        self._complete = trio.Event()
+
+    def arrive(self) -> None:
+        self._missing -= 1
+        if not self._missing:
+            self._complete.set()
+
+    async def wait(self) -> None:
+        if self._missing:
+            await self._complete.wait()
+
+
+class _Turn:
+    """One last pass of each transfer. The attributes are in the order of its steps."""
+
+    def __init__(self, count: int) -> None:
+        self.copied_ahead = _Countdown(count)
+        self.ready = _Countdown(count)
+        self.may_run = trio.Event()
+        self.finished = _Countdown(count)
+        self.ended = trio.Event()
 
 
 class LastPasses:
     """Holds back the last passes of several transfers, until `run` lets them all go."""
 
     def __init__(self, count: int) -> None:
-        self._ahead = count  # the transfers that are still copying ahead
-        self._unfinished = count
-        self._copying_first = count
-        self._all_copied_once = trio.Event()
-        self.ready = trio.Event()
-        self._may_run = trio.Event()
-        self._finished = trio.Event()
-        self._may_commit = trio.Event()
-        if not count:
-            self.ready.set()
-            self._finished.set()
+        self._count = count
+        self._turn = _Turn(count)
+
+    async def wait_ready(self) -> None:
+        """Wait until only the last passes remain."""
+        await self._turn.ready.wait()
 
     def begin(self) -> None:
         """Let the last passes run."""
-        self._may_run.set()
+        self._turn.may_run.set()
 
     async def run(self) -> None:
         """Let the last passes run, and wait for their end. A cancellation does not stop them."""
         self.begin()
-        await self._finished.wait()
+        await self._turn.finished.wait()
+
+    async def again(self) -> None:
+        """Count the last passes as passes ahead, and wait until the transfers are ready for new
+        ones. They keep their workers, and so their watches and checksums."""
+        await self.run()
+        former = self._turn
+        self._turn = _Turn(self._count)
+        former.ended.set()
+        await self.wait_ready()
 
     def release(self) -> None:
         """Let the transfers complete their copies."""
-        self._may_run.set()
-        self._may_commit.set()
+        self.begin()
+        self._turn.ended.set()
 
     @asynccontextmanager
     async def pause(self) -> AsyncIterator[None]:
         """Block one transfer before its last pass, and again before it commits its copy."""
-        self._ahead -= 1
-        if not self._ahead:
-            self.ready.set()
-        await self._may_run.wait()
+        turn = self._turn
+        turn.ready.arrive()
+        await turn.may_run.wait()
         yield
-        self._unfinished -= 1
-        if not self._unfinished:
-            self._finished.set()
-        await self._may_commit.wait()
+        turn.finished.arrive()
+        await turn.ended.wait()
+        if turn is not self._turn:
+            raise NotPaused
 
-    async def keep_fresh(self, transfer: Transfer) -> None:
-        """Run a transfer. If it waits so long for the others that much may have changed, let it
-        end without the pause, and run it again while they wait."""
-        is_stale = False
+    def fresh_pause(self) -> Pause:
+        """Return a `pause` for one transfer. If that waits so long for the others that much may
+        have changed, it first copies those changes while they wait."""
+        caught_up: _Turn | None = None
 
         @asynccontextmanager
         async def pause_unless_stale() -> AsyncIterator[None]:
-            nonlocal is_stale
-            ready_at = trio.current_time()
-            self._copying_first -= 1
-            if not self._copying_first:
-                self._all_copied_once.set()
-            await self._all_copied_once.wait()
-            is_stale = trio.current_time() - ready_at > STALE_S
-            async with nullcontext() if is_stale else self.pause():
+            nonlocal caught_up
+            turn = self._turn
+            if caught_up is not turn:
+                caught_up = turn
+                ready_at = trio.current_time()
+                turn.copied_ahead.arrive()
+                await turn.copied_ahead.wait()
+                if trio.current_time() - ready_at > STALE_S:
+                    yield
+                    raise NotPaused
+            async with self.pause():
                 yield
 
-        await transfer(pause_unless_stale)
-        if is_stale:
-            await transfer(self.pause)
+        return pause_unless_stale
 
 
 async def copy(
@@ -96,11 +128,8 @@ async def copy(
     try:
         async with trio.open_nursery() as nursery:
             for transfer in transfers:
-                if keeps_fresh:
-                    nursery.start_soon(passes.keep_fresh, transfer)
-                else:
-                    nursery.start_soon(transfer, passes.pause)
-            await passes.ready.wait()
+                nursery.start_soon(transfer, passes.fresh_pause() if keeps_fresh else passes.pause)
+            await passes.wait_ready()
             was_still = await pause(passes)
             passes.release()
     except BaseExceptionGroup as group:

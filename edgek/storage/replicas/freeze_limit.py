@@ -1,18 +1,20 @@
 """Keeps a replica's pass from freezing containers if it would not end within `freezeLimit`.
 
 How long the last passes take depends on the caches, the link and the file system. So where there is
-doubt, they are first run and timed without a freeze. There is doubt after a slow first
-pass, and after an overrun until they fit again.
+doubt, they are first run and timed without a freeze, which needs no further walk of a watched
+volume. There is doubt after a slow first pass, and after an overrun until they fit again.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from math import ceil
+from typing import Any
 
+from edgek.api.duration import Duration
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica
-from edgek.errors import Unavailable
-from edgek.storage.copies.freeze import longer_freeze
+from edgek.controllers.claims import freeze_limits
+from edgek.errors import EdgekError, Unavailable
 
 
 class FreezeHistory:
@@ -35,8 +37,18 @@ def refusal(replicas: Sequence[VolumeReplica], needed_s: float, unwatched: str) 
     """Return the error for a pass that does not fit. A status has no hint, so its message has the
     remedy. `unwatched` is any reason why a volume's files cannot be watched."""
     cause = f"; the files cannot be watched, because {unwatched}" if unwatched else ""
-    remedy = longer_freeze(replicas[0].key, needed_s)
+    remedy = freeze_limits.remedy(replicas[0].key, needed_s)
     return Unavailable(
         f"finding and copying the last changes takes {ceil(needed_s)} s, which is more than the "
         f"freezeLimit of {seconds(replicas):g} s, so nothing was frozen{cause}; {remedy}"
-    )
+    ).with_facts(needed_freeze=f"{ceil(needed_s)}s", unwatched=unwatched)
+
+
+def status_after(error: EdgekError | None) -> dict[str, Any]:
+    """Return the fields of a replica's status that say what a `refusal` has measured."""
+    if error is None or "needed_freeze" not in error.facts:
+        return {"needed_freeze": None}
+    return {
+        "needed_freeze": Duration.parse(error.facts["needed_freeze"]),
+        "unwatched": error.facts["unwatched"] or None,
+    }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from math import inf
 from typing import Any
@@ -15,13 +15,13 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePointSpec
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.claims import replicas
-from edgek.errors import Conflict, EdgekError
+from edgek.controllers.claims import freeze_limits, replicas
+from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.points import replica_holds
 from edgek.projects.updates.records import versions
 from edgek.storage.copies import together
-from edgek.storage.copies.interface import Copy, Pause, Stage
+from edgek.storage.copies.interface import Copy, Pause, Progress, Stage
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.together import LastPasses
 from edgek.storage.replicas import freeze_limit
@@ -31,6 +31,8 @@ from edgek.util.classes import evolve, frozen
 
 REASON = "Replica"  # of the RestorePointSpec
 ROUNDS_MAX = 3
+ANSWER_S = 300.0  # for which a first copy keeps its workers, while a person may raise its limit
+ANSWER_POLL_S = 0.5
 SPEC_BYTES_MAX = wire.FRAME_BYTES_MAX // 4  # It is part of one frame, in which text is escaped.
 
 
@@ -74,7 +76,9 @@ class Batch:
 class Pass:
     """One refresh of a batch. `pause` freezes all its volumes.
 
-    The final pass, after the pods have ended, has no `freezes` and therefore no limit."""
+    The final pass, after the pods have ended, has no `freezes` and therefore no limit. A first copy
+    that exceeds its limit calls `announce` with the refusal and waits for a higher limit, and then
+    calls it with None."""
 
     def __init__(
         self,
@@ -83,12 +87,15 @@ class Pass:
         snapshot: Callable[[], Snapshot],
         pause: Pause,
         freezes: FreezeHistory | None = None,
+        announce: Callable[[EdgekError | None], Awaitable[None]] | None = None,
     ) -> None:
         self._batch = batch
         self._copies = copies
         self._snapshot = snapshot
         self._pause = pause
         self._freezes = freezes
+        self._announce = announce
+        self._unwatched = ""  # why one of the volumes cannot be watched
         self._refused_s = 0.0  # what the last passes took, if that exceeds the limit
         self._made = dict[str, Copy]()  # by the replica's uid
         self.failed: Member | None = None  # whose transfer failed first, if one did
@@ -103,8 +110,7 @@ class Pass:
             if await together.copy(transfers, last_passes, keeps_fresh=True):
                 return await self._complete(stage)
             if self._refused_s:  # The round has ended, so the next pass resumes from its copies.
-                unwatched = max(copy.unwatched for copy in self._made.values())
-                raise freeze_limit.refusal(self._replicas(), self._refused_s, unwatched)
+                raise self._refusal(self._refused_s)
         raise Conflict("the project kept changing its versions", hint="try again")
 
     def _may_skip_unchanged(self) -> bool:
@@ -129,23 +135,32 @@ class Pass:
         node = self._batch.node
         name = replicas.copy_name(member.replica, self._snapshot())
         try:
-            copy = await self._copies.send(member.volume, node, name, pause=pause, stage=stage)
+            copy = await self._copies.send(
+                member.volume, node, name, pause=pause, stage=stage, progress=self._note_unwatched
+            )
         except EdgekError:
             self.failed = self.failed or member
             raise
         self._made[member.uid] = together.after(self._made.get(member.uid), copy)
+        self._note_unwatched(copy)
+
+    def _note_unwatched(self, report: Progress | Copy) -> None:
+        self._unwatched = report.unwatched or self._unwatched
 
     async def _last_passes(self, stage: Stage, began: float, passes: LastPasses) -> bool:
         """Run the last passes in one pause. Return False if they need another round."""
         freezes = self._freezes or FreezeHistory()
-        ready_at = trio.current_time()
-        if freezes.is_in_doubt(ready_at - began, self._limit_s()):
+        ahead_s = trio.current_time() - began
+        while freezes.is_in_doubt(ahead_s, self._limit_s()):
+            ready_at = trio.current_time()
             await passes.run()
             took_s = trio.current_time() - ready_at
+            is_first_trial = freezes.has_fitted is None
             freezes.has_fitted = took_s < self._limit_s()
-            if not freezes.has_fitted:
+            if not freezes.has_fitted and not (is_first_trial and await self._is_allowed(took_s)):
                 self._refused_s = took_s
-            return False
+                return False
+            await passes.again()
         async with self._pause():
             is_held = replica_holds.of(self._batch.namespace, self._snapshot()) is not None
             if is_held or self._describe() != stage.spec:
@@ -154,6 +169,24 @@ class Pass:
             await passes.run()
         freezes.has_fitted = True
         return True
+
+    async def _is_allowed(self, needed_s: float) -> bool:
+        """Return whether a person raises the limit of a first copy soon. Its transfers wait for
+        that, since new ones would walk the volumes again."""
+        is_first_copy = all(replica.status.copy is None for replica in self._batch.replicas)
+        if not (self._announce and is_first_copy and freeze_limits.advised_s(needed_s)):
+            return False
+        await self._announce(self._refusal(needed_s))
+        with trio.move_on_after(ANSWER_S):
+            while self._limit_s() <= needed_s:  # noqa: ASYNC110
+                await trio.sleep(ANSWER_POLL_S)
+        if self._limit_s() <= needed_s:
+            return False
+        await self._announce(None)
+        return True
+
+    def _refusal(self, needed_s: float) -> Unavailable:
+        return freeze_limit.refusal(self._replicas(), needed_s, self._unwatched)
 
     def _replicas(self) -> list[VolumeReplica]:
         """Return the replicas as they are now, since their limit may be raised during a pass."""

@@ -341,7 +341,8 @@ class Sender:
     async def _pass(self, job: _Job, batch: Batch, pause: Pause) -> Sequence[Copy]:
         """Refresh the batch's copies, and report the outcome. Return no copy after a failure."""
         context = self._context
-        attempt = Pass(batch, self._copies, lambda: context.snapshot, pause, job.freezes)
+        announce = partial(self._report_failure, job, None)
+        attempt = Pass(batch, self._copies, lambda: context.snapshot, pause, job.freezes, announce)
         targets = [(member.replica, {"node": batch.node}) for member in batch.members]
         try:
             await report(context, targets, durable=True)
@@ -352,7 +353,7 @@ class Sender:
                 costs = job.costs[member.uid]
                 costs.passed(copy.written_bytes, now)
                 fields = {"node": batch.node, "copy": described(copy), "problem": None}
-                fields["unwatched"] = copy.unwatched or None
+                fields |= {"unwatched": copy.unwatched or None, "needed_freeze": None}
                 changes.append((member.replica, fields | costs.status(now)))
             await report(context, changes)
         except EdgekError as error:
@@ -374,7 +375,8 @@ class Sender:
             if error and is_blamed and problem != replica.status.problem:
                 log.warning("replicas.pass_failed replica=%s error=%s", replica.key, error)
             costs = job.costs[member.uid].status(trio.current_time())
-            changes.append((replica, {"problem": problem if is_blamed else None, **costs}))
+            fields = {"problem": problem if is_blamed else None, **costs}
+            changes.append((replica, fields | freeze_limit.status_after(error)))
         try:
             await report(self._context, changes)
         except EdgekError as refusal:

@@ -6,7 +6,11 @@ the volume from the last `list` until `commit`, and takes `progress`, `done` and
     list      has a run of digests, and is answered with `pages` or `changes`: `listing_exchange.py`
     hold      has a run of paths, and is answered with those that can be fetched after `commit`
     fetch     has a run of JSON, with the sums of each path, and is answered with a run for each
-    commit    is answered with the time of the last listing
+    commit    is answered with the time of the last listing, or with `again`
+
+If the volume was not paused after all, the sender's agent gives its worker `again` in place of
+`commit`, and the receiver then makes another last pass. A receiver of version 4 takes any answer as
+consent, so the agent does this only if `commit` names a later version.
 """
 
 from __future__ import annotations
@@ -18,7 +22,8 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-VERSION = 4  # in the offer; a lower one is refused
+VERSION = 5  # in the offer and in `commit`
+OLDEST_VERSION = 4  # that of 2026.12.6; an offer of a lower one is refused
 HEAD = struct.Struct(">?I")  # whether it is a message, and its length
 CHUNK_BYTES = 256 << 10
 FRAME_BYTES_MAX = 4 * CHUNK_BYTES

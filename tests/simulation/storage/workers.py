@@ -25,6 +25,7 @@ from tests.simulation.storage.drive import CONTENT, WRITE_BYTES, Drive, fill, mo
 
 STRAY = "stray"  # the name of a file that damages a copy, and leaves its writes as they are
 COPY_S = (0.05, 0.3, 4.0)  # the longest that a pass takes; one is chosen each time
+SLOW_S = 0.0  # A test may make every pass take so much longer.
 SKIPPED = ""  # A test may set what every copy lacks, since the simulated files have no metadata.
 
 
@@ -255,7 +256,10 @@ class _Worker:
         data.overwritten(drive.real(folder))
 
     async def _send(self, source: str, **_: Any) -> None:
-        while (await self._hear())["do"] == "list":
+        while (do := (await self._hear())["do"]) != "commit":
+            if do == "again":
+                self._say("again")
+                continue
             os.stat(source)
             self._drive.world.data.check_whole(self._drive.real(source), "a copy")
             taken_at = time.time()
@@ -295,14 +299,19 @@ class _Worker:
             stored.keep_only(place, previous["generation"])
             host.remove(f"{place}/{previous['generation']}/{on_disk.TO_TRASH}")
         if pauses:
-            await trio.sleep(rng.uniform(0, rng.choice(COPY_S)))
-        self._say("list", last=True)
-        files = await self._hear()
-        await drive.work()
-        if not drive.free:
-            raise Failed(f"the disk of {directory} is full", "free some space there")
-        self._say("commit")
-        taken_at = (await self._hear())["taken_at"]
+            await trio.sleep(rng.uniform(0, rng.choice(COPY_S)) + SLOW_S)
+        answer = {"do": "again"}
+        while answer["do"] == "again":
+            self._say("list", last=True)
+            files = await self._hear()
+            await drive.work()
+            if SLOW_S:
+                await trio.sleep(SLOW_S)
+            if not drive.free:
+                raise Failed(f"the disk of {directory} is full", "free some space there")
+            self._say("commit", version=wire.VERSION)
+            answer = await self._hear()
+        taken_at = answer["taken_at"]
         generation = previous["generation"] + 1 if previous else 1
         os.listdir(place)  # Its disk may have died meanwhile.
         if skips_unchanged and previous and REFETCH not in os.listdir(f"{place}/{generation - 1}"):

@@ -26,6 +26,7 @@ class Replica:
         self.place = directory / on_disk.COPIES / NAME
         self.command = worker_command
         self.is_local = False
+        self.unpaused = []  # A function for each last pass that is told `again`, called before it.
         self.stream = self.asked = b""  # what the sender and the receiver wrote in the last pass
 
     def data(self):
@@ -79,7 +80,13 @@ class Replica:
             if do == "done":
                 return message["copy"]
             if message.get("last"):
-                paused()
+                (self.unpaused[0] if self.unpaused else paused)()
+            if do == "commit" and self.unpaused:
+                self.unpaused.pop(0)
+                self.asked += frame
+                sender.stdin.write(wire.message("again"))
+                sender.stdin.flush()
+                continue
             if do == "commit":
                 resumed()
             if do != "progress":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import nullcontext
+from functools import partial
 
 import pytest
 import trio
@@ -24,6 +25,7 @@ from tests.support.objects.memberkit import member
 from tests.support.objects.memberkit import node as other_node
 from tests.support.objects.storagekit import storage
 from tests.support.pods.podman_rig import NODE
+from tests.support.storage.pauses import last_pass
 
 KEY = ObjectKey("VolumeReplica", "default", "spare")
 CLAIM = ObjectKey("PersistentVolumeClaim", "default", "data")
@@ -38,10 +40,9 @@ class FakeCopies:
         self.unwatched = ""
         self.workers = self
 
-    async def send(self, volume, node, name, *, pause, stage):
+    async def send(self, volume, node, name, *, pause, stage, progress):
         self.sent.append(trio.current_time())
-        async with pause():
-            await trio.sleep(self.freeze_s)
+        await last_pass(pause, partial(trio.sleep, self.freeze_s))
         await trio.sleep(1 - self.freeze_s)
         if self.failure:
             raise Unavailable(self.failure)

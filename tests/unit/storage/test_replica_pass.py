@@ -14,9 +14,10 @@ from edgek.api.meta import ObjectMeta
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
 from edgek.errors import Unavailable
-from edgek.storage.copies.interface import Copy
+from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.replicas.freeze_limit import FreezeHistory
-from edgek.storage.replicas.passes import Batch, Pass
+from edgek.storage.replicas.passes import ANSWER_S, Batch, Pass
+from tests.support.storage.pauses import last_pass
 
 
 class Project:
@@ -27,7 +28,9 @@ class Project:
         self.writes = self.freezes = 0
         self.is_frozen = False
         self.switched = []
-        self.sent = []
+        self.sent = []  # Each transfer walks its volume.
+        self.passes = []  # the last passes, in a freeze or not
+        self.announced = []
         self.limit = FREEZE_LIMIT
         self.stored = Index()
 
@@ -46,12 +49,19 @@ class Project:
         if limit.cancelled_caught:
             raise Unavailable("the limit passed")
 
-    async def send(self, volume, node, name, *, pause, stage):
+    async def send(self, volume, node, name, *, pause, stage, progress):
         self.sent.append(volume)
         await trio.sleep(self.ahead_s[volume])
-        async with pause():
+
+        async def read():
+            self.passes.append(volume)
+            progress(
+                Progress(phase="", done_bytes=0, total_bytes=0, unwatched="they are on a pool")
+            )
             await trio.sleep(self.ahead_s[volume] / 10)
-            writes = self.writes
+            return self.writes if self.is_frozen else None
+
+        writes = await last_pass(pause, read)
         return Copy(
             name=name,
             node=node,
@@ -61,11 +71,19 @@ class Project:
             size_bytes=writes,
             atomic=True,
             point=stage.point,
-            unwatched="they are on a pool",
         )
 
     async def switch(self, _node, names, *_):
         self.switched.append(names)
+
+    async def announce(self, error):
+        self.announced.append(error and error.facts)
+
+    def raise_limit(self, text):
+        self.limit = Duration.parse(text)
+        meta = ObjectMeta(namespace="blog", name="uploads")
+        spec = VolumeReplicaSpec(freeze_limit=self.limit)
+        self.stored.put(VolumeReplica(metadata=meta, spec=spec))
 
     async def renew(self, freezes=None):
         spec = VolumeReplicaSpec(freeze_limit=self.limit)
@@ -77,7 +95,8 @@ class Project:
             for meta in metas
         )
         batch = Batch("far", members)
-        return await Pass(batch, self, lambda: self.stored, self.freeze, freezes).run()
+        attempt = Pass(batch, self, lambda: self.stored, self.freeze, freezes, self.announce)
+        return await attempt.run()
 
 
 @pytest.fixture(autouse=True)
@@ -95,7 +114,31 @@ async def test_a_quick_and_a_slow_claim_are_copied_in_one_freeze(
     db, uploads = await project.renew()
     assert db.size_bytes == uploads.size_bytes > 0
     assert (project.freezes, project.switched) == (1, [["db", "uploads"]])
-    assert project.sent[2:] == repeated
+    assert sorted(project.sent) == ["db", "uploads"]
+    assert sorted(project.passes) == [*repeated, "db", "uploads"]
+
+
+async def test_last_passes_that_were_timed_first_are_repeated_by_the_same_transfers(autojump_clock):
+    project = Project({"db": 1, "uploads": 60})
+    made = await project.renew(FreezeHistory())
+    assert [copy.size_bytes for copy in made] == [0, 0], "both are of the freeze"
+    assert (project.freezes, sorted(project.sent)) == (1, ["db", "uploads"])
+    assert (project.passes.count("uploads"), project.announced) == (2, [])
+
+
+async def test_a_first_copy_waits_with_its_transfers_for_a_longer_limit(autojump_clock, nursery):
+    project = Project({"db": 1, "uploads": 145})
+
+    async def answer():
+        await trio.sleep(145 + ANSWER_S / 2)
+        assert project.freezes == 0
+        project.raise_limit("30s")
+
+    nursery.start_soon(answer)
+    made = await project.renew(FreezeHistory())
+    assert [copy.size_bytes for copy in made] == [0, 0], "both are of the freeze"
+    assert (project.freezes, sorted(project.sent)) == (1, ["db", "uploads"])
+    assert project.announced == [{"needed_freeze": "15s", "unwatched": "they are on a pool"}, None]
 
 
 async def test_a_pass_that_cannot_fit_freezes_nothing(autojump_clock):
@@ -105,6 +148,7 @@ async def test_a_pass_that_cannot_fit_freezes_nothing(autojump_clock):
         with pytest.raises(Unavailable, match="takes 15 s") as refusal:
             await project.renew(freezes)
     assert (project.freezes, project.switched) == (0, [])
+    assert project.announced == [refusal.value.facts], "only the first pass waits for an answer"
     assert "cannot be watched, because they are on a pool" in refusal.value.message
     words = shlex.split(refusal.value.message.split("`")[1])
     assert words[:3] == ["edgek", "patch", "volumereplica/uploads"]
@@ -133,10 +177,7 @@ async def test_a_limit_that_is_raised_during_a_pass_counts_for_it(autojump_clock
 
     async def raise_limit():
         await trio.sleep(100)
-        project.limit = Duration.parse("30s")
-        meta = ObjectMeta(namespace="blog", name="uploads")
-        spec = VolumeReplicaSpec(freeze_limit=project.limit)
-        project.stored.put(VolumeReplica(metadata=meta, spec=spec))
+        project.raise_limit("30s")
 
     nursery.start_soon(raise_limit)
     await project.renew(FreezeHistory())

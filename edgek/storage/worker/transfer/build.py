@@ -70,6 +70,7 @@ class Build:
         self._done = 0
         self._total = 0
         self._shown = 0.0
+        self._unwatched = ""
         self.written = 0  # bytes
         self.received = 0  # bytes
         self._syncing: Future[None] | None = None
@@ -167,7 +168,7 @@ class Build:
         self._phase = "Finishing" if last else "Copying"
         self._total = self._done
         before = self._listing
-        self._listing = listing_exchange.ask(self._wire, before, last=last)
+        self._listing, self._unwatched = listing_exchange.ask(self._wire, before, last=last)
         if self.resume:
             before = self.resume(before, self._listing)
             self.resume = None
@@ -239,7 +240,8 @@ class Build:
 
     def _show(self) -> None:
         self._shown = time.monotonic()
-        self._wire.send("progress", phase=self._phase, done=self._done, total=self._total)
+        amounts = {"done": self._done, "total": self._total}
+        self._wire.send("progress", phase=self._phase, unwatched=self._unwatched, **amounts)
 
     def start_sync(self) -> None:
         """Start syncing the new version to the disk in the background, while more files arrive."""

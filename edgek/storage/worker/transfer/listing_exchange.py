@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from edgek.storage.worker import listing
 from edgek.storage.worker.listing import Entry
@@ -16,18 +17,26 @@ _KNOWN, _NEW = b"K", b"N"  # A page's frame has its digest, or else its compress
 GONE = Entry(b"", 0, 0, 0, 0, 0, 0, 0, False, False, 0)  # No file has the mode 0.
 
 
-def ask(wire: Wire, before: Sequence[Page], *, last: bool) -> list[Page]:
-    """Return the sender's listing. After the first call, `before` must be the previous result."""
+class Answer(NamedTuple):
+    pages: list[Page]
+    unwatched: str  # why the sender cannot watch the volume, if it knows that yet
+
+
+def ask(wire: Wire, before: Sequence[Page], *, last: bool) -> Answer:
+    """Return the sender's listing. After the first call, `before` must be the previous one."""
     known = {page.digest: page for page in before}
     wire.send("list", last=last, paged=True)  # A sender of 2026.12.6 needs `paged`.
     wire.write_run(b"".join(known))
-    if wire.receive()["do"] == "changes":
+    head = wire.receive()
+    if head["do"] == "changes":
         changed = listing.unpack(wire.chunks())
-        return pages.updated(before, {each.path: each if each.mode else None for each in changed})
-    return [
-        known[frame[1:]] if frame[:1] == _KNOWN else pages.make(pages.inflate(frame[1:]))
-        for frame in wire.chunks()
-    ]
+        now = pages.updated(before, {each.path: each if each.mode else None for each in changed})
+    else:
+        now = [
+            known[frame[1:]] if frame[:1] == _KNOWN else pages.make(pages.inflate(frame[1:]))
+            for frame in wire.chunks()
+        ]
+    return Answer(now, head.get("unwatched", ""))
 
 
 class Lister:
@@ -60,13 +69,18 @@ class Lister:
         """Why the volume cannot be watched, or ""."""
         return self._watch.obstacle
 
+    @property
+    def needs_walk(self) -> bool:
+        """Whether events were lost, so that a listing ahead would save the last one a walk."""
+        return self._watch.has_lost_track
+
     def stop_watching(self) -> None:
         """End the watches in the background, while the receiver completes its copy."""
         threading.Thread(target=self._watch.close, daemon=True).start()
 
     def _send_pages(self, entries: Iterator[Entry], digests: bytes) -> None:
         known = {digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES)}
-        self._wire.send("pages")
+        self._wire.send("pages", unwatched=self.obstacle)
         for content in pages.split(entries):
             digest = pages.digest(content)
             self._wire.queue(_KNOWN + digest if digest in known else _NEW + pages.deflate(content))

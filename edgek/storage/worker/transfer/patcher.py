@@ -50,6 +50,8 @@ class Patcher:
         self._build = build
         self._reflinks = local
         self._sums = dict[bytes, Sums]()  # of large files, so that a pause need not read them
+        # Of the files that this pass has patched: the former sums, and the segments that changed.
+        self._outdated_sums = dict[bytes, tuple[Sums, set[int]]]()
         self._times = dict[bytes, int]()  # the mtimes that changed directories must get
         self._cloned, self._linked = set[bytes](), set[bytes]()  # in this pass
         self._made = set[bytes]()  # the directories that are new in this pass
@@ -91,14 +93,25 @@ class Patcher:
         self._fetch(iter(self._held))
         for complete in self._later:
             complete()
+        self._held.clear()
+        self._later.clear()
+        self._bases.clear()
         for path, mtime_ns in self._times.items():
             os.utime(path, ns=(time.time_ns(), mtime_ns), follow_symlinks=False)
         self._times.clear()
         if self._build.unsure:
             self._build.branch()
         if not last:
-            for path in self._build.changing:
-                self._sums_of(path, listing.lstat(path))
+            self._renew_sums()
+
+    def _renew_sums(self) -> None:
+        """Checksum the changed segments of the patched files, and the large changing files."""
+        while self._outdated_sums:
+            path, (sums, segments) = self._outdated_sums.popitem()
+            with open(path, "rb") as file:
+                self._sums[path] = sums | blocks.sums(file.fileno(), sorted(segments))
+        for path in self._build.changing:
+            self._sums_of(path, listing.lstat(path))
 
     def _prepare(self, wanted: Entries) -> dict[bytes, Entry]:
         """Make the directories and reflinks, and check for space. Return some large files."""
@@ -311,11 +324,11 @@ class Patcher:
                     build.written += blocks.catch_up(basis, fd, start, stop)
                 self._close(basis)
             self._set_attributes(fd, entry, extended)
-            if sums is not None and not self._paused:
+            if sums is not None:
                 # The segments at the old and the new end have changed with the size.
                 touched.update(n - n % SEGMENT for n in (status.st_size, entry.size))
                 kept = {offset: digests for offset, digests in sums.items() if offset < entry.size}
-                self._sums[path] = kept | blocks.sums(fd, sorted(touched))
+                self._outdated_sums[path] = kept, touched
             self._close(fd)
 
         is_slow = basis is not None and entry.size >= LARGE
@@ -370,6 +383,7 @@ class Patcher:
         `Build.will_change`, drops the path's digests, and remembers the time of its directory."""
         self._build.will_change(path)
         self._sums.pop(path, None)
+        self._outdated_sums.pop(path, None)
         parent = path.rpartition(b"/")[0]
         if parent not in self._times:
             status = listing.lstat(parent)

@@ -34,7 +34,7 @@ from edgek.storage.worker.transfer import (
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.generation import Unreadable
 from edgek.storage.worker.transfer.patcher import Patcher
-from edgek.storage.worker.wire import Failed, Message, Wire
+from edgek.storage.worker.wire import VERSION, Failed, Message, Wire
 
 PASSES_AHEAD_MAX = 3
 SHORT_PASS_S = 2.0  # After a pass that copied for no longer, the rest is left to the last one.
@@ -216,17 +216,30 @@ def _copy(wire: Wire, build: Build, patcher: Patcher, job: Job) -> Message:
         little = LOCAL_SHARE * sum(build.changing.values()) if job["source"] else 0
         return found > max(LITTLE_BYTES, little) and time.monotonic() - began > SHORT_PASS_S
 
-    for _ in range(PASSES_AHEAD_MAX if job["pauses"] else 0):
-        found_much = run_pass(last=False)
+    def prepare_next_pass() -> None:
         patcher.finish(last=False)
         build.advance()
         if build.is_new:
             build.sync()  # so that little is left to sync at the end
-        if not found_much:
+
+    def copy_ahead() -> None:
+        for _ in range(PASSES_AHEAD_MAX):
+            found_much = run_pass(last=False)
+            prepare_next_pass()
+            if not found_much:
+                return
+
+    if job["pauses"]:
+        copy_ahead()
+    while True:
+        run_pass(last=True)
+        wire.send("commit", version=VERSION)  # This ends the pause.
+        answer = wire.receive()
+        if answer["do"] == "commit":
             break
-    run_pass(last=True)
-    wire.send("commit")  # This ends the pause.
-    answer = wire.receive()
+        prepare_next_pass()
+        if answer["needs_walk"]:
+            copy_ahead()
     patcher.finish(last=True)
     build.advance()
     return answer

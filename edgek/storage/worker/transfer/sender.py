@@ -48,6 +48,8 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
         elif message["do"] == "hold":
             paths = b"".join(wire.chunks()).split(b"\0")
             wire.write_run(b"\0".join(path for path in paths if reader.hold(path)))
+        elif message["do"] == "again":
+            wire.send("again", needs_walk=lister.needs_walk)
         else:
             wire.send("commit", taken_at=taken_at, unwatched=lister.obstacle)
             lister.stop_watching()

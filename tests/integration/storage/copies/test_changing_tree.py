@@ -10,13 +10,16 @@ import pytest
 from edgek.storage.worker import listing
 from edgek.storage.worker.watch import Watch
 from tests.integration.storage.copies.copying import tree
+from tests.integration.storage.copies.test_digests import actual, digests
 from tests.simulation.seeds import seeds
 from tests.support import privileges
 from tests.support.storage.changing_tree import ChangingTree
 from tests.support.storage.copy_workers import Point, Replica
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
-PASSES = ("busy", "calm", "overflow", "calm", "unchanged", "busy", "calm", "unchanged")
+PASSES = ("busy", "calm", "overflow", "calm", "unchanged", "busy", "early overflow", "unchanged")
+# After an overflow before an unpaused last pass, that pass walks, and then one that watches anew.
+WALKS = {"overflow": 2, "early overflow": 3}
 
 
 def copy_while_changing(copy, source, kind):
@@ -35,6 +38,15 @@ def copy_while_changing(copy, source, kind):
         source.change(0 if kind == "unchanged" else 10)
         frozen.update(tree(source.top))
 
+    def before_unpaused_pass():
+        if kind == "early overflow":
+            source.overflow(copy.pids[0])
+        elif kind == "calm":
+            source.change(10)
+            time.sleep(0.1)
+
+    count = 1 if kind == "early overflow" else source.rng.randrange(3)
+    copy.unpaused = [before_unpaused_pass] * count
     time.sleep(0.1)  # A file that has just changed is read again, even if its event is missed.
     with ThreadPoolExecutor() as pool:
         changing = pool.submit(keep_changing)
@@ -44,6 +56,8 @@ def copy_while_changing(copy, source, kind):
             is_freezing.set()
     assert tree(copy.data()) == frozen, kind
     assert record["atomic"], kind
+    if not record["unwatched"]:
+        assert copy.walks() == WALKS.get(kind, 1), kind
     return frozen
 
 
@@ -87,7 +101,11 @@ def test_points_that_share_their_files(source, tmp_path):
     taken, basis = {}, ""
     for number, kind in enumerate(PASSES):
         point = Point(source.top, tmp_path / "class", f"point-{number}", basis)
+        point.records_digests = True
         taken[point] = copy_while_changing(point, source, kind)
+        if source.rng.random() < 0.7:
+            point.ask("complete_digests")
         basis = point.name
     for point, frozen in taken.items():
         assert tree(point.data()) == frozen
+        assert digests(point).items() <= actual(point.data()).items()

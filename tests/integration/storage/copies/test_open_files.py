@@ -258,6 +258,27 @@ def test_known_digests_hide_no_change(replica, big, change):
         readings(replica, lambda: change(big))
 
 
+@pytest.mark.parametrize("kind", ["ext4", "xfs"])
+def test_a_file_that_each_of_several_last_passes_patches_ends_as_in_the_pause(tmp_path, kind):
+    """Each change undoes the one before, which outdated checksums would hide. XFS has reflinks."""
+    with disk(tmp_path / "disk.img", kind, "320M") as place:
+        replica = Replica(place / "source", tmp_path / "class")
+        replica.source.mkdir()
+        (big := replica.source / "big").write_bytes(content := Random(0).randbytes(SIZE))
+        changes = [
+            lambda: put(big, 3 * MIB, b"changed"),
+            lambda: big.write_bytes(content),
+            lambda: os.truncate(big, 2 * MIB + 5),
+            lambda: put(big, 5 * MIB, b"beyond a hole"),
+        ]
+        with big.open("ab"):
+            replica.renew()
+            for count in range(1, len(changes) + 1):
+                replica.unpaused = changes[:count]
+                readings(replica, lambda: big.write_bytes(content))
+                assert replica.walks() == 1
+
+
 def test_a_slow_pass_ahead_is_repeated_only_if_it_found_much(replica, big):
     slow = "from edgek.storage.worker.transfer import receiver; receiver.SHORT_PASS_S = 0"
     replica.command = worker_command

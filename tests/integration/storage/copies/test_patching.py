@@ -286,10 +286,10 @@ def test_the_sender_reads_nothing_outside_the_volume(replica, capfd):
     assert "named the invalid path" in capfd.readouterr().err
 
 
-def test_the_recorded_stream_is_understood(replica):
+@pytest.mark.parametrize("version", range(wire.OLDEST_VERSION, wire.VERSION + 1))
+def test_the_recorded_stream_is_understood(replica, version):
     """EDGEK_REWRITE=1 records it anew, which only a new version of the stream may need."""
-    version = wire.VERSION
-    if os.environ.get("EDGEK_REWRITE"):
+    if os.environ.get("EDGEK_REWRITE") and version == wire.VERSION:
         odd_tree(replica.source)
         put(replica.source / "sparse", MIB, b"old" * 1000)
         time.sleep(0.2)
@@ -297,6 +297,7 @@ def test_the_recorded_stream_is_understood(replica):
         def changes():
             put(replica.source / "sparse", MIB, bytes(4096) + b"new")
 
+        replica.unpaused = [lambda: (replica.source / "late").write_text("before the pause")]
         renewed(replica, changes)
         SAMPLE.mkdir(exist_ok=True)
         (SAMPLE / f"v{version}-sender").write_bytes(replica.stream)
@@ -310,5 +311,7 @@ def test_the_recorded_stream_is_understood(replica):
     stream = (SAMPLE / f"v{version}-sender").read_bytes()
     said = io.BytesIO(subprocess.run(argv, input=stream, capture_output=True, check=True).stdout)
     asked = [frame for each, frame in frames(said) if each.get("do") not in ("progress", "done")]
-    assert b"".join(asked) == (SAMPLE / f"v{version}-receiver").read_bytes()
+    recorded = (SAMPLE / f"v{version}-receiver").read_bytes()
+    commit = wire.message("commit", version=wire.VERSION)  # Version 4 names none, and reads none.
+    assert b"".join(asked) == recorded.replace(wire.message("commit"), commit)
     assert ascii(tree(replica.data())) + "\n" == (SAMPLE / f"v{version}-tree").read_text()

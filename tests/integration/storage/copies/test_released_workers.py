@@ -65,6 +65,15 @@ def test_each_version_sends_to_the_other_and_renews_its_copy(replica, workers):
         assert b'"changes"' in replica.stream
 
 
+def test_the_releases_receiver_takes_changes_in_each_pass_ahead(replica, workers):
+    always_slow = "from edgek.storage.worker.transfer import receiver as r; "
+    always_slow += "r.SHORT_PASS_S = r.LITTLE_BYTES = -1"
+    replica.command = partial(workers, "receive")
+    renew(replica, 0, first=always_slow)
+    assert replica.asked.count(b'"last": false') > 1
+    assert replica.walks() == 1
+
+
 @pytest.mark.parametrize("turns", [("receive", "send"), ("send", "receive")], ids=["up", "down"])
 @pytest.mark.parametrize("epoch", [2, 1], ids=["same-volume", "another-volume"])
 def test_each_version_heeds_the_origin_that_the_other_noted(replica, workers, turns, epoch):

@@ -46,6 +46,7 @@ from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.simulation.seeds import share
 from tests.support.benches.rollbackkit import rollback_policy
 from tests.support.pods.podman_rig import IMAGE, NODE, pod_document
+from tests.support.storage.pauses import last_pass
 
 CLAIMS = ("data", "logs")
 LIMIT_S = 120  # of virtual time
@@ -90,9 +91,12 @@ class UpdatingNode:
     async def send(self, volume, _node, name, *, pause, **_):
         await trio.sleep(1)
         self.step(part="ahead")
-        async with pause():
+
+        async def read():
             self.step(part="last")
-            files = set(os.listdir(volume.spec.host_path.path))
+            return set(os.listdir(volume.spec.host_path.path))
+
+        files = await last_pass(pause, read)
         copy = Copy(
             name=name, node=NODE, claim_uid=volume.claim_uid(), epoch=volume.epoch(), taken_at=0,
             atomic=True, size_bytes=1,

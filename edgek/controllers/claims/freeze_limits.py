@@ -1,0 +1,35 @@
+"""What is advised when a copy needs a longer freeze than its `freezeLimit`. Pure."""
+
+from __future__ import annotations
+
+import json
+from math import ceil
+from typing import Any
+
+from edgek.api.kinds.volumereplica import FREEZE_LIMIT_MAX
+from edgek.api.meta import ObjectKey
+from edgek.api.remedies.advice import command
+
+
+def advised_s(needed_s: float) -> int | None:
+    """Return the limit for a freeze that took so long, or None if no limit is long enough."""
+    if needed_s >= FREEZE_LIMIT_MAX.seconds:
+        return None
+    return ceil(min(2 * ceil(needed_s), FREEZE_LIMIT_MAX.seconds))
+
+
+def patch(limit_s: int) -> dict[str, Any]:
+    """Return the merge patch that gives a replica or a schedule this limit."""
+    return {"spec": {"freezeLimit": f"{limit_s}s"}}
+
+
+def patch_command(key: ObjectKey, limit_s: int) -> str:
+    return str(command("patch", key, "--type=merge", "-p", json.dumps(patch(limit_s))))
+
+
+def remedy(key: ObjectKey, needed_s: float) -> str:
+    """Return the remedy for a replica or a schedule whose freeze needs at least so long."""
+    limit_s = advised_s(needed_s)
+    if limit_s is None:
+        return "no limit is that long, so put the volume on a faster disk or on one with reflinks"
+    return f"to allow it, as an administrator run `{patch_command(key, limit_s)}`"
