@@ -217,7 +217,8 @@ def test_sockets_kept_are_limited(supervised):
                 store.keep(f"s{index}", sock)
         notifier.ready()
         print(len(store.names), flush=True)
-        time.sleep(0.05)
+        while True:
+            time.sleep(0.05)
         """
     )
     assert run.line() == "70"
@@ -233,7 +234,8 @@ def test_strangers_are_not_heard(supervised, tmp_path: Path):
         os.wait()
         notifier.status("main")
         print("said", flush=True)
-        time.sleep(0.05)
+        while True:
+            time.sleep(0.05)
         """
     )
     assert run.line() == "said"
