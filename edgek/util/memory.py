@@ -11,14 +11,13 @@ import gc
 import linecache
 import mmap
 import os
-import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from edgek.util import lazy_import
 
-# Default 700, 10, 10; each costs a little memory between walks. A walk of the young keeps every
+# Default 2,000, 10, 10; each costs a little memory between walks. A walk of the young keeps every
 # thread waiting: 20,000 of them for 2 to 4 ms, 5,000 for less than one, and no more in all.
 # The last is the default, because only a full walk frees a pod that has lived for a while.
 GC_THRESHOLDS = (5_000, 20, 10)
@@ -42,10 +41,6 @@ def prepare() -> None:
     _libc("mallopt", _M_ARENA_MAX, 1)
     for package in SHALLOW:
         lazy_import.defer(package)
-    if sys.version_info[:2] == (3, 12):
-        # Ubuntu 24.04's Python never frees an interned string, and pathlib interns each part of a
-        # path. Every pod's uid and every container's id would stay in memory.
-        sys.intern = str  # type: ignore[assignment, unused-ignore]
 
 
 def imported() -> None:

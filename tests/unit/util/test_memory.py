@@ -70,20 +70,6 @@ assert resident() < before * 0.75, (before, resident())
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_python_3_12_interns_no_parts_of_paths():
-    code = """
-import sys
-from pathlib import Path
-from edgek.util import memory
-
-sys.version_info = (3, 12, 3)
-memory.prepare()
-assert Path("/pods/some-uid").name is not Path("/logs/some-uid").name
-"""
-    subprocess.run([sys.executable, "-c", code], check=True)
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="its collector has other generations")
 def test_old_garbage_is_freed_although_little_is_added_to_the_heap():
     code = """
 import gc, weakref

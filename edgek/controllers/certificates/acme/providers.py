@@ -126,10 +126,10 @@ def _load(kind: str, options: dict[str, str]) -> tuple[Any, dict[str, Any]]:
     """Returns a provider's class, and its options with their defaults."""
     from lexicon._private import discovery
 
-    known = {k: v for k, v in discovery.find_providers().items() if k not in _NO_PROVIDERS}
+    known = [name for name in discovery.find_providers() if name not in _NO_PROVIDERS]
     if kind not in known:
         raise AcmeFailed("there is no such provider", f"choose one of {', '.join(known)}")
-    if not known[kind]:
+    if discovery.find_missing_extras(kind):
         hint = f"add dns-lexicon[{kind}] on every host; see `edgek help certificates`"
         raise AcmeFailed("its library is not installed", hint)
     provider_class = discovery.load_provider_module(kind).Provider

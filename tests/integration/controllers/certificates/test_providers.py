@@ -198,10 +198,9 @@ def test_wrong_settings_are_refused_before_anybody_is_contacted(internet, solver
         pass
 
 
-def test_the_options_of_every_installed_provider_can_be_read(monkeypatch):
-    found = discovery.find_providers()
-    monkeypatch.setattr(discovery, "find_providers", lambda: found)  # It is slow.
-    kinds = [kind for kind, has in found.items() if has and kind != "auto"]
+def test_the_options_of_every_installed_provider_can_be_read():
+    found = [kind for kind in discovery.find_providers() if kind not in ("auto", "localzone")]
+    kinds = [kind for kind in found if not discovery.find_missing_extras(kind)]
     assert len(kinds) > 80
     for kind in kinds:
         with pytest.raises(AcmeFailed, match="unknown option nonsense"):
