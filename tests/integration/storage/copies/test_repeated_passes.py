@@ -1,16 +1,19 @@
 """The agents repeat a last pass that was not in the real pause, and commit only one that was."""
 
 import json
+from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
 import trio
 
-from edgek.storage.copies import together, workers
+from edgek.errors import Unavailable
+from edgek.storage.copies import point_snapshots, together, workers
 from edgek.storage.copies.interface import Stage
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import wire
 from tests.integration.storage.copies.copying import FAR, fill, pair, pytestmark  # noqa: F401
+from tests.integration.storage.copies.point_project import Project
 from tests.support import release
 from tests.support.pods.podman_rig import NODE
 
@@ -117,3 +120,20 @@ async def test_the_releases_receiver_stages_each_pass_and_ends_with_the_paused_o
     assert await contents(far) == ["in the pause"] * 2
     assert transfers.walks() == 4 * len(NAMES)
     assert not list((far.rig.directory / on_disk.COPIES).glob(f"*/{on_disk.STAGED_RECORD}"))
+
+
+async def test_a_point_whose_freeze_runs_out_stops_its_pods_and_walks_once(transfers, monkeypatch):
+    source = transfers.pair.source
+
+    @asynccontextmanager
+    async def runs_out(*_, **__):
+        yield
+        (source / "dir/file").write_text("after the freeze")
+        raise Unavailable("the limit has passed")
+
+    monkeypatch.setattr(point_snapshots, "freeze_project", runs_out)
+    project = Project(transfers.pair)
+    assert (await project.take("one", stops=lambda _: False)).atomic
+    assert project.tree(await project.path("one")) == project.tree(source)
+    assert ((source / "link").read_text(), project.was_held) == ("after the freeze", True)
+    assert transfers.walks() == 1
