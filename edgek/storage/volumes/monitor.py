@@ -32,6 +32,7 @@ from edgek.api.kinds.persistentvolume import (
     MOVE,
     MOVE_FAILED,
     RETAINING,
+    REWINDING,
     PersistentVolume,
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -490,6 +491,8 @@ class Monitor:
         volumes, name = self._volumes, volume.metadata.name
         last = self._scans.get(name)
         report = self._reports.get(name)
+        if self._is_service_down(volume):
+            return False
         if name in volumes.shrunk:
             volumes.shrunk.remove(name)
             return True
@@ -500,6 +503,22 @@ class Monitor:
         return wanted and is_due(
             last, trio.current_time(), _used_disk_bytes(inspection), either_way=True
         )
+
+    def _is_service_down(self, volume: PersistentVolume) -> bool:
+        """Return whether the pods of a project with restore points wait to use the volume again. A
+        walk would then take the disk from them, or from the point or restore that they wait for."""
+        snapshot = self._context.snapshot
+        claim = claims.claim_of(volume, snapshot)
+        if claim is None or not snapshot.has(ProjectHistory, claim.key.namespace):
+            return False
+        is_held = not volume.metadata.annotations.keys().isdisjoint((HOLD, REWINDING))
+        if is_held or claim.key.namespace in self._volumes.stopped_for_point:
+            return True
+        users = (
+            it for it in claims.users_of(claim, snapshot) if not it.metadata.deletion_timestamp
+        )
+        phases = {pod.status.phase or "Pending" for pod in users}
+        return "Pending" in phases and "Running" not in phases
 
     async def _measure(self, name: str) -> None:
         """Count the bytes that the volume uses, and put the rounded number into its report."""

@@ -7,7 +7,10 @@ import pytest
 import trio
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import HISTORY
+from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import Create
 from edgek.controllers.nodes.node import reconcile_node
 from edgek.host.facts.facts import read_facts
 from edgek.pods.host import lost_folders
@@ -15,6 +18,7 @@ from edgek.pods.reporting.status_writer import GATHER_S
 from edgek.status.behaviours.registry import settled
 from edgek.storage.volumes.monitor import CHECK_S
 from edgek.util.mountinfo import parse
+from tests.support.pods.podman_rig import pod_document
 
 
 async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock):
@@ -67,6 +71,36 @@ async def test_small_changes_are_not_reported_and_idle_volumes_are_not_walked(no
             rig.root.free += 1 << 20
             await trio.sleep(600)
         assert len(rig.root.commands) <= walks + 2, "no pod uses it"
+
+
+async def test_a_projects_volume_is_not_walked_while_its_pod_waits(node, autojump_clock):
+    async with node() as rig:
+        path = rig.claim()
+        await rig.use()
+        await trio.sleep(70)
+        history = {
+            "apiVersion": "edgek.dev/v1",
+            "kind": "ProjectHistory",
+            "metadata": {"name": HISTORY, "namespace": "default"},
+        }
+        waiting = pod_document(
+            "web", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]
+        )
+        rig.store.commit_now(
+            [
+                Create(ObjectKey("ProjectHistory", "default", HISTORY), history),
+                Create(ObjectKey("Pod", "default", "web"), waiting),
+            ]
+        )
+        await trio.sleep(1)
+        (path / "rows").write_bytes(b"1" * (8 << 20))
+        rig.pods.storage.volumes.get().note_shrunk(rig.volume())
+        await trio.sleep(70)
+        assert rig.report().used_bytes < 8 << 20
+        rig.user("other")
+        await rig.until_phase("other", "Running")
+        await trio.sleep(70)
+        assert rig.report().used_bytes >= 8 << 20
 
 
 async def test_a_full_disk_is_reported_but_lets_pods_start(node, autojump_clock):
