@@ -10,7 +10,7 @@ from edgek.status.behaviours import registry
 from tests.simulation.cluster import manifests
 from tests.simulation.commands.accidents import damage
 from tests.simulation.commands.project import Project
-from tests.simulation.commands.site import FILES
+from tests.simulation.commands.site import FILES, LAST_S
 from tests.simulation.storage import drive
 
 NAMED = f"is damaged: '{drive.CONTENT}' has another size"
@@ -39,6 +39,7 @@ def test_a_damaged_snapshot_replaces_no_live_file(site):
     assert not result.failure
     assert NAMED in result.notes
     assert live <= site.shop.data("db")
+    site.world.net.run(LAST_S)  # The service starts again.
     site.refuses(f"{command} {flag}", NAMED)
 
 
@@ -82,6 +83,7 @@ def test_a_flag_accepts_only_the_damage_that_it_names_and_only_once(site):
 
     assert f"were not restored: '{drive.CONTENT}'" in site.run(printed)
 
+    site.world.net.run(LAST_S)  # The restore has started a backup, which removes an older one.
     site.refuses(printed, NAMED)
 
 

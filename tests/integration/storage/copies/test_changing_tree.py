@@ -10,7 +10,7 @@ import pytest
 from edgek.storage.worker import listing
 from edgek.storage.worker.watch import Watch
 from tests.integration.storage.copies.copying import tree
-from tests.integration.storage.copies.test_digests import actual, digests
+from tests.integration.storage.copies.digested import actual, digests
 from tests.simulation.seeds import seeds
 from tests.support import privileges
 from tests.support.storage.changing_tree import ChangingTree

@@ -9,8 +9,9 @@ import pytest
 from edgek.errors import Conflict
 from edgek.storage.copies.interface import copy_name
 from edgek.storage.worker.transfer import damage, digest_file
-from edgek.storage.worker.transfer.generation import DIGEST_LOG, DIGESTS, Records
+from edgek.storage.worker.transfer.generation import DIGEST_LOG, DIGESTS
 from tests.integration.storage.copies.copying import MIB, pair, pytestmark, tree  # noqa: F401
+from tests.integration.storage.copies.digested import actual, digests
 from tests.integration.storage.copies.point_project import Project
 from tests.support.storage.copy_workers import Broken, Point
 from tests.support.storage.damaging import flip
@@ -46,20 +47,6 @@ def take(source, number, *, basis=None, completes=True, **hooks):
     if completes:
         point.ask("complete_digests")
     return point
-
-
-def digests(point):
-    found = Records(str(point.data().parent)).files_with_digests()
-    return {os.fsdecode(entry.path[len("data/") :]): digest for entry, digest in found if digest}
-
-
-def actual(top):
-    found = {}
-    for path in top.rglob("*"):
-        if path.is_file() and not path.is_symlink():
-            with path.open("rb") as file:
-                found[str(path.relative_to(top))] = digest_file.digest_of(file.fileno())
-    return found
 
 
 def damaged(point):

@@ -5,15 +5,15 @@ import os
 import shutil
 import subprocess
 import time
-from contextlib import suppress
+from functools import partial
 from random import Random
 
 import pytest
 
 from edgek.storage.layout import on_disk
 from edgek.storage.worker.transfer.damage import Damage
-from tests.integration.storage.copies.copying import disk, tree
-from tests.integration.storage.copies.test_sharing import DIES, SETTLE_S, change
+from tests.integration.storage.copies.accidents import DIES, SETTLE_S, change
+from tests.integration.storage.copies.copying import MIB, tree
 from tests.simulation.seeds import seeds
 from tests.support.storage import disks
 from tests.support.storage.copy_workers import Broken, Point
@@ -31,10 +31,17 @@ sys.addaudithook(refuse)
 
 
 @pytest.fixture
-def live(tmp_path):
-    with disk(tmp_path / "ext4.img", "ext4", "200M") as place:
-        (place / "live").mkdir()
-        yield place / "live"
+def ext4(tmp_path):
+    disk = disks.Disk(tmp_path / "disk", tmp_path / "image")
+    disk.create(200 * MIB)
+    yield disk
+    disk.remove()
+
+
+@pytest.fixture
+def live(ext4):
+    (ext4.place / "live").mkdir()
+    return ext4.place / "live"
 
 
 def fetch(live):
@@ -109,7 +116,48 @@ def test_a_folder_that_was_removed_comes_back(live):
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_changes_before_and_after_the_comparison_are_undone(live, seed):
+def test_changes_and_power_cuts_at_any_step_leave_the_fetched_files(live, ext4, seed):
+    rng = Random(seed)
+
+    def change_some(most):
+        for _ in range(rng.randrange(most // 4, most)):
+            change(live, rng)
+        ext4.sync()
+        time.sleep(SETTLE_S)
+
+    def cut_during(job, steps):
+        try:
+            job(first=DIES.format(count=rng.randrange(steps)))
+        except Broken as error:
+            if str(error) != "code 9":
+                raise
+        with (ext4.place / "other").open("w") as file:
+            os.fsync(file.fileno())  # This commits the names, but not the files' content.
+        ext4.cut_power()
+        ext4.power_on()
+
+    change_some(60)
+    staged = fetch(live)
+    wanted = tree(staged)
+    change_some(10)
+    fetched, present = point(live, "fetched"), point(live, "present")
+    cut_during(partial(fetched.keep, staged), 8)
+    if on_disk.read_copy(str(fetched.place)) is None:
+        if not staged.exists():  # The restore fetches it again.
+            (fetched.place / "1/data").rename(staged)
+        fetched.keep(staged)
+    assert not Damage(str(fetched.data().parent)).problems
+    change_some(10)
+    saved = tree(live)
+    present.renew()
+    cut_during(partial(fetched.rewind, present, is_just_saved=True), 40)
+    fetched.rewind(present)
+    assert tree(live) == tree(fetched.data()) == wanted
+    assert tree(present.data()) == saved
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_changes_before_and_after_the_comparison_are_undone_without_a_walk(live, seed):
     rng = Random(seed)
     for _ in range(40):
         change(live, rng)
@@ -118,15 +166,8 @@ def test_changes_before_and_after_the_comparison_are_undone(live, seed):
     for _ in range(rng.randrange(10)):
         change(live, rng)
     time.sleep(SETTLE_S)
-    fetched = point(live, "fetched")
-    with suppress(Broken):
-        fetched.keep(staged, DIES.format(count=rng.randrange(8)))
-    if on_disk.read_copy(str(fetched.place)) is None:
-        if not staged.exists():  # The restore fetches it again.
-            (fetched.place / "1/data").rename(staged)
-        fetched.keep(staged)
-    assert not Damage(str(fetched.data().parent)).problems
+    point(live, "fetched").keep(staged)
     for _ in range(rng.randrange(10)):
         change(live, rng)
-    rewind(live)
+    rewind(live, "from edgek.storage.worker import listing; del listing.walk")
     assert tree(live) == wanted
