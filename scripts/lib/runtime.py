@@ -31,7 +31,7 @@ TIME_ZONES = "/usr/share/zoneinfo"
 LIBCRYPT, LIBCRYPT_LICENCE = "libcrypt1", "LGPL-2.1-or-later"
 LEFT_OUT = shutil.ignore_patterns(
     "test", "_test*", "_ctypes_test*", "xx*", "_xx*", "_dbm.*", "readline.*", "_curses*", "curses",
-    "_tkinter.*", "tkinter", "turtle*", "idlelib", "_sqlite3.*", "sqlite3", "ensurepip", "config-*",
+    "_tkinter.*", "tkinter", "turtle*", "idlelib", "ensurepip", "config-*",
     "site-packages", "__pycache__", "*.orig",
 )  # fmt: skip
 # glibc, and libgcc_s, which glibc itself needs.
