@@ -283,10 +283,13 @@ def _plan_data(
 ) -> FileRestorePlan:
     find = partial(_find_in_point, client, source)
     found = damage.asking(client, console, find, dry_run=options.dry_run)
+    # Only the files at the real path are checked for damage. A link may also lead elsewhere by now.
+    real = source._replace(path=unquoted(found.get("leadsTo", "")) or source.path)
+    if posixpath.normpath(real.path) != posixpath.normpath(source.path):
+        find = partial(_find_in_point, client, real)
+        found = damage.asking(client, console, find, dry_run=options.dry_run)
     step: PutBack | CopyOut
     if options.to is None:
-        # A link may lead elsewhere by now, and the files there are not the ones of the point.
-        real = source._replace(path=unquoted(found.get("leadsTo", "")) or source.path)
         if real.title() != source.title():
             say_lines(console, [f"In that point, {source.title()} leads to {real.title()}."])
         source, step = real, _plan_put_back(real, found)
@@ -294,7 +297,7 @@ def _plan_data(
         if found["journal"]:
             say_lines(console, [f"Warning: {_needs(source, found)}. Fetch that file too."])
         name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
-        step = CopyOut(_new_path(options.to, name), source, found["size"])
+        step = CopyOut(_new_path(options.to, name), real, found["size"])
     return FileRestorePlan(
         options, source.point, f"{source.title()} of {local_time.show(taken_at)}", step
     )

@@ -7,6 +7,7 @@ import os
 import subprocess
 from contextlib import nullcontext
 from types import SimpleNamespace
+from urllib.parse import unquote
 
 import pytest
 import trio
@@ -281,6 +282,22 @@ def test_a_path_through_a_link_goes_back_to_where_it_led_in_the_point(tmp_path, 
     asked = RestoreOptions("blog", yes=True)
     plan = one_file._plan_data(client, source_of("current/page"), TAKEN_AT, asked, Terminal())
     assert plan.step == "v1/page"
+
+
+def test_a_copy_through_a_link_is_checked_and_read_at_its_real_path(tmp_path):
+    point = tree(tmp_path / "point", **{"v1/page": "old"})
+    (point / "latest").symlink_to("v1/page")
+    checked = []
+
+    def has(url):
+        checked.append(unquote(Query.parse(url.partition("?")[2]).get("quotedPath")))
+        return run("has", point, checked[-1]).receive()
+
+    asked = RestoreOptions("blog", to=str(tmp_path))
+    client = SimpleNamespace(get=has)
+    step = one_file._plan_data(client, source_of("latest"), TAKEN_AT, asked, Terminal()).step
+    assert checked == ["latest", "v1/page"]
+    assert (step.path, step.content.path) == (str(tmp_path / "latest"), "v1/page")
 
 
 def test_a_name_that_is_not_utf_8_reaches_the_volume(tmp_path, monkeypatch):

@@ -193,3 +193,18 @@ async def test_a_rotten_file_is_named_before_anything_stops_and_then_left_out(pa
     await project.restored()
     assert (project.live / "ledger").read_text() == "balance=250"
     assert (project.live / "notes").read_text() == "balance=100"
+
+
+async def test_a_restore_of_one_path_compares_its_contents_and_no_others(pair):  # noqa: F811
+    project = Project(pair)
+    (project.live / "books").mkdir()
+    for name in ("books/ledger", "notes"):
+        (project.live / name).write_text("balance=100")
+    await project.take("one")
+    await project.volumes.copies.checks.complete_digests(copy_name(project.uid, "one"))
+    gate, data = project.volumes.damage, await project.path("one")
+    flip(data / "books/ledger", 8)
+    assert await gate.check(data, "that point", replaces=True, within="notes") == []
+    for path in ("books/ledger", "books"):
+        with pytest.raises(Conflict, match="'books/ledger' has other contents than were copied"):
+            await gate.check(data, "that point", replaces=True, within=path)
