@@ -27,6 +27,7 @@ from edgek.pods.termination import grace_s, why_stopping
 log = logging.getLogger(__name__)
 
 KILLED_EXIT = 137  # 128 + SIGKILL
+SANDBOX_EXIT_S = 1.0  # how long after its containers' exits a killed infra container's may be seen
 
 
 class ExitWatcher:
@@ -39,6 +40,7 @@ class ExitWatcher:
         self._probes = probes
         self._awaited: set[str] = set()  # container ids
         self._oom_kills: OomKills | None = None  # of the running sandbox
+        self._sandbox_has_ended = trio.Event()
 
     def sync(self) -> None:
         """Start watching and probing every running container that is not watched yet."""
@@ -46,6 +48,7 @@ class ExitWatcher:
         sandbox = state.observed.sandbox
         if sandbox is not None and sandbox.phase is Phase.RUNNING:
             if sandbox.infra_id not in self._awaited:
+                self._sandbox_has_ended = trio.Event()
                 cgroup = self._deps.runtime.cgroup_of(sandbox.id, sandbox.pid)
                 self._oom_kills = None if cgroup is None else OomKills(cgroup, state.running_ids())
             self._await_end(sandbox.infra_id, sandbox.pid, self._sandbox_ended)
@@ -80,6 +83,9 @@ class ExitWatcher:
         async def wait() -> None:
             exit = await self._deps.runtime.wait_exit(id, pid)
             running.cancel()
+            if self._may_have_died_with_sandbox(id, exit):
+                with trio.move_on_after(SANDBOX_EXIT_S):  # It must not restart in a dead one.
+                    await self._sandbox_has_ended.wait()
             self._awaited.discard(id)
             ended(exit)
             self._context.wake()
@@ -88,8 +94,16 @@ class ExitWatcher:
         if followed:
             self._context.background(follow)
 
+    def _may_have_died_with_sandbox(self, id: str, exit: Exit) -> bool:
+        """In a shared PID namespace, the kernel ends the containers before the infra container."""
+        state = self._state
+        is_unexpected = state.container(id) is not None and id not in state.stopping
+        is_killed = is_unexpected and exit.code == KILLED_EXIT
+        return is_killed and bool(state.pod.spec.share_process_namespace)
+
     def _sandbox_ended(self, exit: Exit) -> None:
         state = self._state
+        self._sandbox_has_ended.set()
         if state.observed.sandbox is not None:
             ended = evolve(state.observed.sandbox, phase=Phase.EXITED, pid=0, attached=False)
             state.observed = evolve(state.observed, sandbox=ended)
