@@ -1,11 +1,8 @@
 """Gives each project that fails over its folder on the surviving host, at the path that it had.
 
-A small project starts in it. A large one first starts on its replica, and is then moved there. Both
-get only the files and grants that the plan showed. A project for which that is not possible keeps
-its data in ordinary volumes.
-
-The folder's disk must hold the data twice for a moment. An automatic failover, or one from the
-dashboard, does not take this step.
+A project starts in its folder, which gets only the files and grants that the plan showed. If the
+folder has another path there, or old data that must be copied to the trash, the project first
+starts on its replica, and is then moved. Without a folder, its data stays in ordinary volumes.
 """
 
 from __future__ import annotations
@@ -27,9 +24,6 @@ from edgek.client.watching import Deadline
 from edgek.procedures.homes import home
 from edgek.procedures.move import planning as move
 from edgek.procedures.move import running
-
-# Up to this size, a copy into the folder takes less time than a second stop and start would.
-AT_ONCE_BYTES = 512 << 20
 
 
 class Home(NamedTuple):
@@ -77,7 +71,8 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
             homes[item["project"]] = Home(problem=failure.message)
             continue
         size = item.get("sizeBytes", math.inf)
-        fits = size <= min(AT_ONCE_BYTES, root.found["freeBytes"] / 2 - needed_bytes)
+        # Small files take more room than their sizes, and the services would wait if it ran out.
+        fits = size <= root.found["freeBytes"] / 2 - needed_bytes
         returns = any(claim["returns"] for claim in item["claims"])  # A move saves the old files.
         is_first = fits and root.path == record.folder and not returns
         needed_bytes += size if is_first else 0

@@ -19,6 +19,7 @@ import fcntl
 import os
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from edgek.storage.layout import on_disk
@@ -68,10 +69,24 @@ def reopen(place: str) -> bool:
 
 def keep_only(place: str, *generations: int | str) -> None:
     """Empty `place`, except for `record.json`, these versions and those bound for the trash."""
+    host.remove(*_give_up_others(place, *generations))
+
+
+def _give_up_others(place: str, *generations: int | str) -> list[str]:
+    """Return the paths that `keep_only` removes, after ending the note that describes them."""
     kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
     if spare_note.NAME not in kept:
         spare_note.remove(place)
-    host.remove(*(f"{place}/{name}" for name in os.listdir(place) if name not in kept))
+    return [f"{place}/{name}" for name in os.listdir(place) if name not in kept]
+
+
+def _remove_later(directory: str, *paths: str) -> None:
+    """Rename trees to where nothing uses them, and the agent removes them in the background."""
+    with suppress(OSError):  # The disk may be too full for that.
+        for path in paths:
+            on_disk.make_directories(f"{directory}/{on_disk.REMOVING}", 0o700)
+            on_disk.move(path, f"{directory}/{on_disk.REMOVING}/{os.urandom(8).hex()}")
+    host.remove(*paths)
 
 
 def remove(directory: str, name: str) -> None:
@@ -131,8 +146,12 @@ def record_if_kept(
 def activate(
     directory: str, name: str, target: str, record: Mapping[str, Any], keep: bool, in_use: bool
 ) -> None:
-    """Make a replica or snapshot the volume at `target`, which a PV names if it is `in_use`."""
+    """Make a replica or snapshot the volume at `target`, which a PV names if it is `in_use`.
+
+    Services wait for a replica, so what is left of one is deleted later."""
     place = lock(directory, name)
+    is_failover = name.startswith("replica-") and not keep
+    dispose = partial(_remove_later, directory) if is_failover else host.remove
     home, volume = os.path.split(target)
     copy = on_disk.read_copy(place)
     taken_at = copy["taken_at"] if copy is not None else None
@@ -143,8 +162,8 @@ def activate(
             if in_use:
                 raise Failed(f"{target} is already the directory of a volume", "")
             on_disk.move(target, f"{target}-{os.urandom(3).hex()}")  # It is kept as an orphan.
-        # A spare or an unfinished pass shares files with the copy, and must not outlive it.
-        keep_only(place, copy["generation"])
+        # A spare or an unfinished pass shares files with the copy, and must never be used again.
+        dispose(*_give_up_others(place, copy["generation"]))
         source = f"{place}/{copy['generation']}/data"
         if keep or not os.path.samefile(home, directory) or _is_shared_snapshot(name, source):
             draft = f"{home}/{on_disk.MARKER}/.draft-{volume}"
@@ -158,7 +177,8 @@ def activate(
         raise Failed("the copy is incomplete", "make it again")
     on_disk.sync(home)
     if not keep:
-        _remove(place)
+        _unrecord(place)
+        dispose(place)
 
 
 def _is_shared_snapshot(name: str, data: str) -> bool:
@@ -178,8 +198,12 @@ def duplicate(source: str, draft: str) -> None:
 
 
 def _remove(place: str) -> None:
-    """Delete a replica or snapshot, `record.json` first, so that no rest counts as complete."""
+    _unrecord(place)
+    host.remove(place)
+
+
+def _unrecord(place: str) -> None:
+    """Delete a copy's `record.json` durably, so that no rest of its files counts as complete."""
     with suppress(FileNotFoundError):
         os.unlink(f"{place}/{COPY_RECORD}")
     on_disk.sync(place)
-    host.remove(place)
