@@ -28,6 +28,14 @@ class Scope:
     spared: Sequence[str] = ()  # those of them that stay as they are
 
 
+def why_never_renamed(claim: PersistentVolumeClaim) -> str:
+    """Say why a copy of the claim's folder cannot take its place by a rename, or return ""."""
+    marks = claim.metadata.annotations
+    if ONLY in marks:
+        return "it is a single file"
+    return "a service mounts the project's own folder" if marks.get(SOURCE) == "." else ""
+
+
 def pattern(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Return a regular expression for the names of the project's own files at the top of the
     claim's directory, or "" if that directory is not the root of a project.

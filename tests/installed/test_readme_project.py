@@ -81,6 +81,14 @@ def test_a_backup_mends_a_mistake_and_the_kit_replaces_a_lost_host(first, cellar
     cellar.settle()
 
 
+def photos_in(spare: Host) -> set[str]:
+    """Return the inodes of the photo in the replica, once that is only in the project's folder."""
+    if spare.run("ls /var/lib/edgek/volumes/.edgek/copies"):
+        return set()
+    copies = "/home/pi/notes/.edgek-snapshots/replicas/.edgek/copies"
+    return set(spare.attempt(f"stat -c %i {copies}/*/*/data/photo").stdout.split())
+
+
 @pytest.mark.story("failover and back")
 @needs_restic
 def test_the_project_goes_on_from_its_replica_and_moves_back(cellar, boot):
@@ -90,12 +98,16 @@ def test_the_project_goes_on_from_its_replica_and_moves_back(cellar, boot):
     hosts = {"cellar": cellar, "attic": attic}
     protecting, failing_over = steps(REPLICAS)
     on_a_terminal(hosts[protecting.prompt], protecting)
+    on_a_terminal(attic, protecting)  # It prepares the folder there, since these hosts lack ssh.
+    until(lambda: photos_in(attic), "the replica in its folder", PATIENCE_S)
+    (inode,) = photos_in(attic)
 
     cellar.sync()
     cellar.cut_power()
     until_equal(lambda: attic.members()["cellar"], "dead", PATIENCE_S)
     on_a_terminal(hosts[failing_over.prompt], failing_over)
     assert_has_the_notes(attic)
+    assert attic.run(f"stat -c %i {DATA}/photo").split() == [inode], "it was copied"
     attic.run("edgek compose -p notes exec -T web sh -c 'echo Buy bread. >> /www/index.html'")
 
     cellar.boot()

@@ -26,7 +26,9 @@ class ProjectFailover(TypedDict):
     problem: str
     unready: list[Unready]
     command: str  # what the person can run next, or ""
-    sizeBytes: NotRequired[int]  # This key and the next are only in a plan.
+    sizeBytes: NotRequired[int]  # This key and the next three are only in a plan.
+    fillsFolders: NotRequired[bool]  # Its data goes into its folders even if none is prepared.
+    onlyRenames: NotRequired[bool]  # Nothing is copied for that.
     hasLaterBackup: NotRequired[bool]
     damage: NotRequired[dict[str, str]]  # the facts with which a person accepts a damaged replica
     home: NotRequired[dict[str, object] | None]  # The command adds this key and the next two.

@@ -34,6 +34,7 @@ class Order:
     taken_at: float  # the time of the copies' data
     is_final: bool = False  # The copies have all writes.
     has_home: bool = False  # The project's folders are prepared there, and get the data at once.
+    request: str = ""  # the id under which the plan has checked the copies
     is_done: bool = False  # The claims have been switched.
     has_followed: bool = False  # The workloads are no longer tied to the lost node.
     problem: str = ""  # why the last try has failed
@@ -71,6 +72,7 @@ def orders_of(member: Member) -> Iterator[Order]:
                     taken_at=float(doc["taken_at"]),
                     is_final=bool(doc["is_final"]),
                     has_home=bool(doc.get("has_home")),
+                    request=str(doc.get("request", "")),
                     is_done=bool(doc["is_done"]),
                     has_followed=bool(doc["has_followed"]),
                     problem=str(doc["problem"]),

@@ -66,6 +66,8 @@ def revoke(type_: str, name: str) -> None:
     TYPE and NAME are as in `edgek host list`. Only a device or a LAN address is taken from running
     containers.
     """
+    from edgek.procedures.protect import redundant_replicas  # It is slow to import.
+
     with common.as_failure():
         names = [entry.grant.name for entry in ledger.recorded() if entry.grant.type == type_]
         if name and name not in names and os.path.realpath(name) in names:
@@ -74,7 +76,7 @@ def revoke(type_: str, name: str) -> None:
             name = f"edgek.dev/{name}"
         is_setting = any((g.type, g.name) == (type_, name) for g in _of_settings())
         if name in names or not is_setting:
-            ledger.take_back(type_, name)
+            ledger.take_back(type_, name, redundant_replicas.names)
     if is_setting:
         hint = "remove the setting there, and run: sudo systemctl restart edgek"
         raise Failure(f"/etc/edgek/{SETTING} still grants this", hint)

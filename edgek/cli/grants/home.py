@@ -17,5 +17,5 @@ from edgek.procedures.homes import as_root
 @click.argument("step", type=click.Choice(as_root.STEPS))
 def home(step: str) -> None:
     """Look at a project's folder or write it, as the JSON on standard input describes it."""
-    with common.locked() if step in as_root.REVOKING else nullcontext():
+    with common.locked() if step in as_root.GRANTING else nullcontext():
         formats.write(json_text(as_root.carry_out(step, as_root.decode(sys.stdin.read()))))

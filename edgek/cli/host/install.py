@@ -163,8 +163,10 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
     if purge and not yes:  # It comes last, so a person knows whether the volumes are written out.
         terminal.say(_purge_warning())
         require_consent(terminal, yes=False)
+    from edgek.procedures.protect import redundant_replicas
+
     with as_failure():
-        host.uninstall(_step, purge=purge, export=export)
+        host.uninstall(_step, purge=purge, export=export, redundant=redundant_replicas.names)
     click.echo("edgek is uninstalled.")
     if export:
         terminal.say(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from functools import partial
 
 import click
@@ -88,9 +89,10 @@ def protect(
 
         agree = partial(consent.agree, console, yes=yes, dry_run=dry_run, form=form)
         wanted = setup.ProtectOptions(address, replicas, kit, credentials, timeout_s, yes)
-        plan = setup.plan(client, wanted, console, agree)
-        agree(plan.lines())
-        kit_path, proof, problems = setup.run(client, plan, console)
+        with ExitStack() as stack:
+            plan = setup.plan(stack, client, wanted, console, agree)
+            agree(plan.lines())
+            kit_path, proof, problems = setup.run(client, plan, console)
     elif kit:
         again = kit_again.plan(client, kit)
         say_lines(console, again.lines())

@@ -19,9 +19,11 @@ _DAMAGE_STAYS = (
 )
 
 
-def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Failover:
-    """Say what a failover would do. `keep` has the claims that stay, as NAMESPACE/NAME."""
-    return cast("Failover", _call(client, "POST", node, dryRun="All", keep=",".join(keep)))
+def plan(client: Client, node: str, keep: Sequence[str] = (), request_id: str = "") -> Failover:
+    """Say what a failover would do. `keep` has the claims that stay, as NAMESPACE/NAME. Requests
+    with the same `request_id` share one check of each replica."""
+    answer = _call(client, "POST", node, dryRun="All", keep=",".join(keep), id=request_id)
+    return cast("Failover", answer)
 
 
 def past_damage(
@@ -50,9 +52,12 @@ def past_damage(
     return item
 
 
-def start(client: Client, node: str, keep: Sequence[str], homes: Sequence[str]) -> Failover:
+def start(
+    client: Client, node: str, keep: Sequence[str], homes: Sequence[str], request_id: str
+) -> Failover:
     """Say that the host is off. The projects in `homes` start in their prepared folders."""
-    return cast("Failover", _call(client, "POST", node, keep=",".join(keep), homes=",".join(homes)))
+    answer = _call(client, "POST", node, keep=",".join(keep), homes=",".join(homes), id=request_id)
+    return cast("Failover", answer)
 
 
 def progress(client: Client, node: str) -> Failover:

@@ -33,6 +33,7 @@ from edgek.host.install import (
     units,
 )
 from edgek.host.install.grants import ledger
+from edgek.host.install.grants.replica_directory import Redundant
 from edgek.host.install.record import InstallRecord, refuse_mounts_below, remove
 from edgek.host.install.system import (
     MANIFESTS,
@@ -203,12 +204,19 @@ def _attempt(start: Callable[[], None], report: Report, ready: Callable[[], obje
     return ""
 
 
-def uninstall(report: Report, *, purge: bool, export: plain_volumes.Export | None = None) -> None:
+def uninstall(
+    report: Report,
+    *,
+    purge: bool,
+    export: plain_volumes.Export | None = None,
+    redundant: Redundant = tuple,
+) -> None:
     """Stop edgek and its pods and remove the program. With `purge`, delete its data and user."""
     with exclusive():
         record = InstallRecord()
         if purge and not STATE.is_symlink():
             refuse_mounts_below(STATE)
+        ledger.refuse_last_copies(ledger.recorded(), redundant)
         if export:
             plain_volumes.check(export)
         if environment.is_ours(record):

@@ -34,6 +34,8 @@ from edgek.util.mountinfo import entries
 FOLDER = "folder"
 VIEWS = Path("/var/lib/edgek-folders")
 SNAPSHOTS = Path(".edgek-snapshots/volumes")  # below the mount point of a granted folder's disk
+REPLICAS = SNAPSHOTS.with_name("replicas")  # at the top of a granted folder that `has_replicas`
+REPLICAS_LEVEL = 8  # An agent of a lower feature level would not find the replicas there.
 REFRESH = "refresh-folders"  # With this file in its run directory, the agent asks for new views.
 HIDDEN_IDS = 1 << 31  # A view adds this to the ids on disk that containers must not give files to.
 DOCKER_MODE = 0o755  # of a missing bind source that Docker creates
@@ -54,6 +56,7 @@ class Folder:
     keeps_owners: bool = False
     snapshots: str = ""  # the directory for its snapshots, if the grant has made one on its disk
     trusts_logins: bool = False  # Root accepts that risk from every user, so there is no nosuid.
+    has_replicas: bool = False  # Root has made the directory REPLICAS in it. It keeps owners.
 
     @classmethod
     def of(cls, grant: Grant) -> Folder:
@@ -61,7 +64,9 @@ class Folder:
         snapshots = grant.options.get("snapshots", "")
         if KEEPS in grant.options:
             kept = cls(path, 0, (0,), (0,), disk, trusts, keeps_owners=True, snapshots=snapshots)
-            return evolve(kept, trusts_logins=grant.options.get("trusts") == "all")
+            trusts_logins = grant.options.get("trusts") == "all"
+            has_replicas = "replicas" in grant.options
+            return evolve(kept, trusts_logins=trusts_logins, has_replicas=has_replicas)
         owner, groups, uids = (
             tuple(map(int, grant.options[key].split(","))) for key in ("owner", "groups", "uids")
         )
@@ -74,11 +79,16 @@ class Folder:
         if self.trusts_edgek:
             options["trusts"] = "all" if self.trusts_logins else "edgek"
         options |= {"snapshots": self.snapshots} if self.snapshots else {}
+        options |= {"replicas": "inside"} if self.has_replicas else {}
         return Grant(type=FOLDER, name=str(self.path), options={**options, "disk": self.disk})
 
     def view(self, uid: int) -> Path:
         name = hashlib.sha256(bytes(self.path)).hexdigest()[:16]
         return VIEWS / f"{name}-{'owners' if self.keeps_owners else uid}"
+
+    def replicas(self) -> str:
+        """Return the path by which the agent reaches its directory for replicas, or ""."""
+        return str(self.view(0) / REPLICAS) if self.has_replicas else ""
 
     def is_mounted(self, uid: int) -> bool:
         """The empty mount point of a view has the mode 0. The table is asked first, because a file
@@ -145,6 +155,9 @@ class Folders:
     def snapshot_directories(self) -> list[str]:
         return sorted({folder.snapshots for folder in self._all if folder.snapshots})
 
+    def replica_directories(self) -> list[str]:
+        return [folder.replicas() for folder in self._all if folder.has_replicas]
+
     def disk(self, point: str) -> str:
         """Return the mount point that `point` would be if nothing were granted."""
         for folder in self._all:
@@ -197,6 +210,10 @@ class Folders:
                 f"hostPath {mount.source} is not shared with uid {uid}: `{remedy}`"
             ).with_facts(cause="HostPath")
         return mount
+
+
+def is_replica_directory(path: str) -> bool:
+    return path.endswith(f"/{REPLICAS}")
 
 
 def uid_of(user: int | None, env: Mapping[str, str]) -> int | None:

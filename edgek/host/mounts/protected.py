@@ -13,6 +13,9 @@ there are links that lead into the masked part. The host's /proc is replaced by 
 the container's processes, because /proc/PID/root would open the files of other pods. A hostPID
 pod gets the host's instead, and a user namespace of its own, which closes those links.
 
+A granted folder's directory for replicas is refused and masked in the same way. Only the grant's
+view opens it, so that is done after a mount has been taken from the view.
+
 These functions do file I/O, so call them in a worker thread.
 """
 
@@ -24,7 +27,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
 from edgek.config import Config
-from edgek.host.mounts.folders import VIEWS
+from edgek.host.mounts.folders import REPLICAS, VIEWS
 from edgek.host.mounts.model import Mount, PathRefused
 from edgek.util.classes import evolve, frozen
 
@@ -129,6 +132,28 @@ class Protected:
                 if not any(at.is_relative_to(other) for other in above):
                     yield evolve(mask, destination=str(at))
 
+    def guard_replicas(self, mount: Mount, part: str) -> Mount:
+        """Return a mount that may be from a view, with its subPath `part` resolved if that could
+        lead to the grant's replicas. Raises PathRefused if it does."""
+        view = _view_with_replicas(mount)
+        if view is None:
+            return mount
+        real = _real(mount.source / part)
+        if real.is_relative_to(view / REPLICAS.parent):
+            raise PathRefused(f"{REPLICAS.parent} in a granted folder holds edgek's replicas")
+        if mount.source == view and real.is_relative_to(view) and os.path.lexists(real):
+            return evolve(mount, source=real, part=None)  # Its pin follows no link.
+        return mount
+
+    def with_replica_masks(self, masks: Sequence[Mount], mounts: Sequence[Mount]) -> list[Mount]:
+        """Add a mask for each of these mounts from `guard_replicas` that is all of its view."""
+        whole = (m for m in mounts if m.part is None and m.source == _view_with_replicas(m))
+        places = [PurePosixPath(mount.destination, REPLICAS.parent) for mount in whole]
+        kept = (
+            m for m in masks if not any(map(PurePosixPath(m.destination).is_relative_to, places))
+        )
+        return [*kept, *(Mount(str(place), self._empty("empty"), True) for place in places)]
+
     def _masks_in(self, source: Path) -> Iterator[Mount]:
         """Yield the masks below `source`, with their paths on the host as destinations."""
         pods = self.state_dir / "pods"
@@ -191,6 +216,14 @@ class Protected:
             if stat.S_IMODE(folder.stat().st_mode) != 0o755:
                 folder.chmod(0o755)
         return place
+
+
+def _view_with_replicas(mount: Mount) -> Path | None:
+    """Return the view that a host path is mounted from, if it has a directory for replicas."""
+    if mount.own or VIEWS not in mount.source.parents:
+        return None
+    view = VIEWS / mount.source.relative_to(VIEWS).parts[0]
+    return view if os.path.lexists(view / REPLICAS) else None
 
 
 def _real(path: Path | str) -> Path:

@@ -74,7 +74,7 @@ async def bind_sub_paths(
                         "do": "bind",
                         "volume": str(volume),
                         "target": str(place / name),
-                        "path": _path(mount, env) if mount.part else "",
+                        "path": _part(mount, env),
                         "make": makes,
                         **({"exact": True} if pin else {}),
                         **({"mode": mount.part.mode} if mount.part and mount.part.mode else {}),
@@ -101,7 +101,9 @@ def _guarded(
         ]
         masks = list(protected.masks(found))
         if share is not None:
-            found = [share(m, _path(m, env) if m.part else "") for m in found]
+            found = [share(m, _part(m, env)) for m in found]
+            found = [protected.guard_replicas(m, _part(m, env)) for m in found]
+            masks = protected.with_replica_masks(masks, found)
         return found, [pin or bool(m.maker) for pin, m in zip(pins, found, strict=True)], masks
     except OSError as error:
         raise PathRefused(f"prepare host paths: {error}") from error
@@ -131,6 +133,10 @@ async def _ask(asked: list[Request], root: RootWork | None) -> None:
             refusal = PathRefused(f"failed to prepare {what}: {answer['error']}")
             is_link = answer["errno"] == errno.ELOOP and not request["path"]
             raise refusal.with_facts(cause="Folder") if is_link else refusal
+
+
+def _part(mount: Mount, env: Mapping[str, str]) -> str:
+    return _path(mount, env) if mount.part else ""
 
 
 def _path(mount: Mount, env: Mapping[str, str]) -> str:

@@ -50,6 +50,11 @@ class Table:
         visible = (e for e in inside if self.holding(e.point) is e and e.type != "autofs")
         return sorted(visible, key=lambda entry: entry.point)
 
+    def has_mount_near(self, path: Path, top: Path) -> bool:
+        """Return whether a mount below `top` is at, above or below the path."""
+        points = (entry.point for entry in self.below(top))
+        return any(point.is_relative_to(path) or path.is_relative_to(point) for point in points)
+
     def is_on_itself(self, entry: MountEntry) -> bool:
         """Return whether a mount shows the very files that it covers."""
         parent = self._by_id.get(entry.parent)

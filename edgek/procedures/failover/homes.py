@@ -3,6 +3,8 @@
 A project starts in its folder, which gets only the files and grants that the plan showed. If the
 folder has another path there, or old data that must be copied to the trash, the project first
 starts on its replica, and is then moved. Without a folder, its data stays in ordinary volumes.
+
+The agent fills the folders by itself if `edgek protect --replicas` has prepared them.
 """
 
 from __future__ import annotations
@@ -33,13 +35,20 @@ class Home(NamedTuple):
     root: home.HomePlan | None = None
     problem: str = ""
     is_first: bool = False  # The data goes there before the services start.
+    only_renames: bool = False
 
     def lines(self) -> Iterator[str]:
+        if self.root is None and self.is_first:
+            yield f"its data goes into its folders there, but not its other files: {self.problem}"
+            yield "to get those afterwards, run `edgek project move` for it on that host"
+            return
         if self.root is None:
             yield f"it gets no folder there, and edgek keeps its data: {self.problem}"
             return
         folder = f"{self.root.path} on {self.root.node} becomes its folder"
         yield f"{folder}:" if self.is_first else f"once it runs, {folder}, with another restart:"
+        if self.only_renames:
+            yield "  Its replica lies there already, so nothing is copied."
         yield from (f"  {line}" for line in self.root.lines)
         for path in sorted(self.root.changed_at()):
             yield f"  What {path} on {self.root.node} holds from before goes to the trash."
@@ -58,6 +67,7 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
         is_new = item["state"] in ("Planned", "Switching") and folders
         if not is_new and not (item["state"] != "Stays" and item["command"]):
             continue
+        fills_folders = item.get("fillsFolders", False)
         try:
             node = item["node"]
             record = projects.recorded_files(client, item["project"])
@@ -68,15 +78,18 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
             _refuse_other_files(root, item)
             _refuse_shared(root, homes.values())
         except Failure as failure:
-            homes[item["project"]] = Home(problem=failure.message)
+            homes[item["project"]] = Home(problem=failure.message, is_first=fills_folders)
             continue
-        size = item.get("sizeBytes", math.inf)
+        only_renames = item.get("onlyRenames", False)
+        size = 0 if only_renames else item.get("sizeBytes", math.inf)
         # Small files take more room than their sizes, and the services would wait if it ran out.
         fits = size <= root.found["freeBytes"] / 2 - needed_bytes
         returns = any(claim["returns"] for claim in item["claims"])  # A move saves the old files.
-        is_first = fits and root.path == record.folder and not returns
+        is_first = fills_folders or (fits and root.path == record.folder and not returns)
         needed_bytes += size if is_first else 0
-        homes[item["project"]] = Home(targets[node], root, is_first=is_first)
+        homes[item["project"]] = Home(
+            targets[node], root, is_first=is_first, only_renames=only_renames
+        )
     return homes
 
 

@@ -28,6 +28,7 @@ class FailoverPlan(NamedTuple):
     homes: dict[str, Home]  # by project
     refusals: dict[str, Undecided]  # of the projects whose replica nobody has chosen
     keep: list[str]  # their claims, as NAMESPACE/NAME
+    request_id: str  # The replicas that have passed the plan's check are not checked again.
 
     def lines(self) -> Iterator[str]:
         return report.plan_lines(self.document)
@@ -44,7 +45,8 @@ def plan(
     stack: ExitStack, client: Client, options: FailoverOptions, console: Console
 ) -> FailoverPlan:
     """Log in to the projects' new hosts until `stack` ends. Raises Failure, and changes nothing."""
-    document = failovers.plan(client, options.node)
+    request_id = projects.new_request_id()
+    document = failovers.plan(client, options.node, request_id=request_id)
     items = document["projects"]
     chooser.require_known(options.points, (i["project"] for i in items), f"on {options.node}")
     due = [item for item in items if item["state"] == "Planned" or "damage" in item]
@@ -57,13 +59,13 @@ def plan(
             refusals[item["project"]] = refusal
             keep += (f"{item['project']}/{claim['name']}" for claim in item["claims"])
     if keep or any("damage" in item for item in due):
-        document = _marked(failovers.plan(client, options.node, keep), refusals)
+        document = _marked(failovers.plan(client, options.node, keep, request_id), refusals)
     planned = homes.plan(stack, client, document, console)
     for item in document["projects"]:
         if home := planned.get(item["project"]):
             item["lines"] += home.lines()
             item["home"] = home.root.document() if home.root else None
-    return FailoverPlan(document, planned, refusals, keep)
+    return FailoverPlan(document, planned, refusals, keep, request_id)
 
 
 def _require_chosen(
@@ -129,7 +131,13 @@ def run(client: Client, plan: FailoverPlan, console: Console, deadline: Deadline
     prepared = homes.prepare(client, plan.homes)
     node = plan.document["node"]
     result = switching.switch(
-        client, node, console, deadline, keep=plan.keep, homes=tuple(prepared)
+        client,
+        node,
+        console,
+        deadline,
+        keep=plan.keep,
+        homes=tuple(prepared),
+        request_id=plan.request_id,
     )
     result = _marked(result, plan.refusals)
     for item in result["projects"]:

@@ -23,6 +23,7 @@ def switch(
     *,
     keep: Sequence[str] = (),
     homes: Sequence[str] = (),
+    request_id: str = "",
     awaits_start: bool = True,
 ) -> Failover:
     """Say that the host is off, and return the state once the projects run or keep failing. The
@@ -40,7 +41,7 @@ def switch(
             patience = Deadline(FAILING_S)
         return list(map(_awaited, busy)) if patience.left_s else []
 
-    started = failovers.start(client, node, keep, homes)
+    started = failovers.start(client, node, keep, homes, request_id)
     if not pending(started):
         return started
     hint = f"to follow it, run again: edgek node failover {node}"

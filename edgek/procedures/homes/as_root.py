@@ -8,13 +8,13 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
 from edgek.client.failure import Failure
-from edgek.host.install import project_home, project_rename
+from edgek.host.install import project_home, project_rename, replica_home
 from edgek.host.install.project_home import HomeRequest
 from edgek.procedures.hosts import local_files
 from edgek.procedures.install_errors import as_failure
 
-STEPS = ("survey", "write", "examine", "set-aside", "look", "rename", "release")
-REVOKING = ("rename", "release")
+GRANTING = ("rename", "release", "keep-replicas")  # These steps change grants.
+STEPS = ("survey", "write", "examine", "set-aside", "look", "look-for-replicas", *GRANTING)
 
 
 def encode(request: HomeRequest) -> bytes:
@@ -42,6 +42,11 @@ def carry_out(step: str, request: HomeRequest) -> Mapping[str, object]:
             return {"notes": []}
         if step == "release":
             return {"notes": project_rename.release(request)}
+        if step == "look-for-replicas":
+            return {"problem": replica_home.problem(request)}
+        if step == "keep-replicas":
+            replica_home.prepare(request)
+            return {"notes": []}
         return {"keptAside": project_home.write(request)}
 
 

@@ -25,6 +25,7 @@ from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
     from edgek.api.answers.failovers import Examined
+    from edgek.api.grant import Grant
     from edgek.api.stored.project_record import ProjectRecord
     from edgek.host.install.project_home import HomeRequest, Survey
     from edgek.procedures.hosts.ssh import Host
@@ -278,11 +279,7 @@ def _root_commands(found: Survey, docs: Sequence[Doc], used: Sequence[str]) -> I
     from edgek.api.podspec.devices import ALWAYS_REFUSED, is_device
     from edgek.projects.compose import needs
 
-    for folder in found["folderGrants"]:
-        if folder["close"]:
-            yield ["chmod", "o=", folder["close"]]
-        trust = ["--trust-edgek"] if folder["risk"] else []
-        yield ["edgek", "host", "folder", folder["path"], "--keep-owners", *trust]
+    yield from _folder_commands(found)
     granted = found["granted"]
     pods = [needs.pod_of(doc) for doc in docs]
     port = min(_host_network_ports(pods), default=_FIRST_HIGH_PORT)
@@ -297,6 +294,24 @@ def _root_commands(found: Survey, docs: Sequence[Doc], used: Sequence[str]) -> I
         is_grantable = is_device(path) and not ALWAYS_REFUSED.fullmatch(path)
         if is_grantable and path not in (*found["absent"], *devices):
             yield ["edgek", "host", "device", path]
+
+
+def _folder_commands(found: Survey) -> Iterator[list[str]]:
+    for folder in found["folderGrants"]:
+        if folder["close"]:
+            yield ["chmod", "o=", folder["close"]]
+        trust = ["--trust-edgek"] if folder["risk"] else []
+        yield ["edgek", "host", "folder", folder["path"], "--keep-owners", *trust]
+
+
+def with_only_grants(plan: HomePlan, folders: Collection[str]) -> HomePlan:
+    """Return a plan without files that makes the home, and gives only these folders' grants."""
+    found = plan.found.copy()
+    found["folderGrants"] = [each for each in found["folderGrants"] if each["path"] in folders]
+    found["absent"] = []
+    commands = list(_folder_commands(found))
+    lines = [*_folder_lines(plan.node, found, ""), *grant_lines(found, commands)]
+    return plan._replace(found=found, root_commands=commands, lines=lines)
 
 
 def _host_network_ports(pods: Sequence[Doc]) -> Iterator[int]:
@@ -356,12 +371,26 @@ def prepare(target: HomeHost, plan: HomePlan, client: Client | None = None) -> l
 
 def _wait_for_grants(client: Client, node: str, granted: set[str]) -> None:
     """Wait until the node's status has the grants that root has recorded. Raises Failure."""
+    _wait_until(client, node, lambda grants: granted <= set(map(str, grants)))
+
+
+def wait_for_replica_directories(client: Client, node: str, folders: Collection[str]) -> None:
+    """Wait until the node knows that these granted folders hold replicas. Raises Failure."""
+    from edgek.host.mounts.folders import Folders
+
+    def are_known(grants: Sequence[Grant]) -> bool:
+        return set(folders) <= {str(each.path) for each in Folders(grants) if each.has_replicas}
+
+    _wait_until(client, node, are_known)
+
+
+def _wait_until(client: Client, node: str, is_done: Callable[[Sequence[Grant]], bool]) -> None:
     from edgek.api.grant import Grant
 
     path = kinds.find("Node").path("", node)
     for found in following.poll(partial(client.get, path), Deadline(GRANT_S)):
         grants = found.get("status", {}).get("grants", ())
-        if granted <= {str(Grant(**grant)) for grant in grants}:
+        if is_done([Grant(**grant) for grant in grants]):
             return
     message = f"the agent of {node} has not taken up the grants"
     raise Failure(message, "run there: sudo edgek doctor")

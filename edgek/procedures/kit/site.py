@@ -6,9 +6,10 @@ import base64
 import itertools
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from edgek.api.codec import structure_lenient
 from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS
@@ -16,6 +17,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.routes import cluster
+from edgek.cluster.cache.index import Index
 from edgek.procedures import local_time
 from edgek.procedures.kit.kits import PASSWORD
 
@@ -60,6 +62,16 @@ def hosts(client: Client) -> list[Doc]:
     membership = cluster.get(client, "membership")
     members = [member for member in membership["members"] if not member["witness"]]
     return sorted(members, key=lambda member: member["name"] != membership["me"])
+
+
+def index(client: Client, kind_names: Iterable[str]) -> Index:
+    """Return all objects of these kinds, for the rules that the agents use too."""
+    found = Index()
+    for name in kind_names:
+        head = {"apiVersion": kinds.find(name).api_version, "kind": name}
+        for doc in every(client, name):
+            found.put(structure_lenient(head | doc))
+    return found
 
 
 def is_reachable(host: Doc) -> bool:

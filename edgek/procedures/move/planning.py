@@ -6,15 +6,18 @@ import posixpath
 import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.answers.moves import Destination, MovePlan
 from edgek.api.document import Doc, annotations_of
+from edgek.api.grant import Grant
+from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.routes import moves, projects, volume_moves
+from edgek.host.mounts.folders import Folders
 from edgek.procedures.homes import home
 from edgek.procedures.move import renaming, report
 from edgek.util.classes import evolve
@@ -38,10 +41,11 @@ class ProjectMovePlan(NamedTuple):
     notes: tuple[str, ...] = ()  # those of the lines that the result repeats
     rename: renaming.Rename | None = None  # if nothing is copied
     why_copied: str = ""  # although the project stays on its host
+    only_files: bool = False  # The data is there, and the folder gets the project's files.
 
     @property
     def is_new(self) -> bool:
-        return self.answer["state"] == "New"
+        return self.answer["state"] == "New" or self.only_files
 
     def lines(self) -> list[str]:
         if self.rename:
@@ -82,7 +86,30 @@ def plan(
     if planned.answer["path"] and planned.is_new:
         target = home.reach(stack, client, console, options.node, options.login)
         planned = plan_on(client, options, target)
+    elif planned.answer["state"] == "Done" and _has_held_replicas(client, planned.answer):
+        return _with_missing_files(stack, client, planned, options.login, console)
     return with_dropped_metadata(client, planned)
+
+
+def _has_held_replicas(client: Client, answer: MovePlan) -> bool:
+    """Return whether a failover may have filled the project's folders without any person."""
+    node = client.get(kinds.find("Node").path("", answer["node"]))
+    grants = (Grant(**grant) for grant in node.get("status", {}).get("grants", ()))
+    granted = Folders(grants).holding(Path(answer["path"]))
+    return granted is not None and granted.has_replicas
+
+
+def _with_missing_files(
+    stack: ExitStack, client: Client, done: ProjectMovePlan, login: str, console: Console
+) -> ProjectMovePlan:
+    """Return the plan that writes the recorded files, if the project's folder has none of them."""
+    answer = done.answer
+    target = home.reach(stack, client, console, answer["node"], login)
+    record = projects.recorded_files(client, answer["project"])
+    root = home.plan_from(client, answer["node"], target, record, answer["folders"], answer["path"])
+    if set(root.found["files"].values()) != {"new"}:
+        return done
+    return done._replace(target=target, root=root, only_files=True)
 
 
 def with_dropped_metadata(client: Client, planned: ProjectMovePlan) -> ProjectMovePlan:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import product
+from typing import NamedTuple
 
 from edgek.api.answers.data import DataPlace
 from edgek.api.apps import Deployment
-from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.client import kinds
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.routes import backups
@@ -23,6 +23,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.claims.space import storage_on
 from edgek.procedures import addresses
 from edgek.procedures.kit import site
+from edgek.procedures.protect import spare_folders
 from edgek.projects.project import compose_name
 from edgek.projects.recovery.addresses import host_bound_ports
 from edgek.storage.layout.on_disk import SPARE_BYTES
@@ -35,25 +36,32 @@ _KINDS = (
     "StorageClass",
     "PersistentVolume",
     "PersistentVolumeClaim",
+    "VolumeReplica",
+    "Pod",
     "Deployment",
     "Service",
 )
 
 
-def plan(client: Client, places: Sequence[DataPlace]) -> tuple[list[str], bool]:
-    """Return the plan's lines, and whether it needs part-time hosts. Raises Failure."""
-    snapshot = _snapshot(client)
+class ReplicasPlan(NamedTuple):
+    lines: Sequence[str] = ()
+    on_part_time: bool = False  # The lines warn that part-time hosts keep the replicas.
+    spares: Sequence[spare_folders.Spare] = ()
+
+
+def plan(
+    stack: ExitStack, client: Client, places: Sequence[DataPlace], console: Console
+) -> ReplicasPlan:
+    """Log in to the hosts that get folders until `stack` ends. Raises Failure."""
+    snapshot = site.index(client, _KINDS)
     hosts = site.hosts(client)
     reachable = [host["name"] for host in hosts if site.is_reachable(host)]
     if len(reachable) < 2:
         how = "bring the other one back" if hosts[1:] else "add one with `edgek node add USER@HOST`"
         message = "nothing was changed: replicas need a second host"
         raise Failure(message, f"{how}, or leave out --replicas")
-    due = [
-        place
-        for place in places
-        if place["claim"] and place["copyable"] and not (place["waived"] or place["lastReplica"])
-    ]
+    copied = [p for p in places if p["claim"] and p["copyable"] and not p["waived"]]
+    due = [place for place in copied if not place["lastReplica"]]
     marked = part_time.hosts(snapshot)
     on_part_time = len(hosts) - len(marked) < 2
     usable = set(reachable) if on_part_time else set(reachable) - marked
@@ -66,10 +74,13 @@ def plan(client: Client, places: Sequence[DataPlace]) -> tuple[list[str], bool]:
         "boots while those are off, as after a power cut, starts no replicated project until they "
         "are on. `compose up` cannot update one either. Backups (--to) have no such cost."
     )
-    lines = [copying, *_address_lines(snapshot)]
+    sizes = {(place["namespace"], place["name"]): place["sizeBytes"] or 0 for place in copied}
+    spares = spare_folders.Planner(stack, client, console, snapshot).plan(sizes, usable)
+    lines = [copying, *(line for spare in spares for line in spare.lines())]
+    lines += _address_lines(snapshot)
     if on_part_time:
         lines.append(warning)
-    return lines, on_part_time
+    return ReplicasPlan([*lines, *backup_warnings(client)], on_part_time, spares)
 
 
 def backup_warnings(client: Client) -> list[str]:
@@ -100,15 +111,6 @@ def _address_lines(snapshot: Index) -> list[str]:
     names = ", ".join(sorted(projects))
     change = f"After a failover, the published ports of {names} are at the other host's address."
     return [change, addresses.ADVICE]
-
-
-def _snapshot(client: Client) -> Index:
-    index = Index()
-    for name in _KINDS:
-        head = {"apiVersion": kinds.find(name).api_version, "kind": name}
-        for doc in site.every(client, name):
-            index.put(structure_lenient(head | doc))
-    return index
 
 
 def _check_room(due: Sequence[DataPlace], nodes: Sequence[Node], snapshot: Index) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -14,7 +15,7 @@ from edgek.client.routes.backups import data_places
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
 from edgek.procedures.kit.probing import Agree
-from edgek.procedures.protect import kit_file, progress, replicas
+from edgek.procedures.protect import kit_file, progress, replicas, spare_folders
 from edgek.procedures.protect.backups import Backups
 from edgek.procedures.protect.proof import Proof, prove
 
@@ -34,11 +35,10 @@ class ProtectionPlan:
     options: ProtectOptions
     places: list[DataPlace]
     backups: Backups | None
-    replica_lines: list[str]
-    on_part_time: bool = False  # The lines warn that part-time hosts keep the replicas.
+    replicas: replicas.ReplicasPlan
 
     def lines(self) -> list[str]:
-        return [*self.replica_lines, *(self.backups.lines if self.backups else ())]
+        return [*self.replicas.lines, *(self.backups.lines if self.backups else ())]
 
 
 class ProtectOutcome(NamedTuple):
@@ -47,20 +47,22 @@ class ProtectOutcome(NamedTuple):
     problems: list[str]  # the copies that were not made
 
 
-def plan(client: Client, options: ProtectOptions, console: Console, agree: Agree) -> ProtectionPlan:
+def plan(
+    stack: ExitStack, client: Client, options: ProtectOptions, console: Console, agree: Agree
+) -> ProtectionPlan:
     """Try the repository and the room for replicas. Raises Failure.
 
     No host can try a repository without a key for its server or the right to its directory. Those
-    are the only changes, and each is first put to `agree`."""
+    are the only changes, and each is first put to `agree`. Logins last until `stack` ends."""
     places = data_places(client)["items"]  # It lists every repository, which may take long.
-    lines, on_part_time = replicas.plan(client, places) if options.replicas else ([], False)
+    copies = replicas.ReplicasPlan()
     if options.replicas:
-        lines += replicas.backup_warnings(client)
+        copies = replicas.plan(stack, client, places, console)
     backups = None
     if options.address:
         backups = Backups(client, console, options.address, options.kit, options.credentials)
         backups.check(sum(place["sizeBytes"] or 0 for place in places), agree)
-    return ProtectionPlan(options, places, backups, lines, on_part_time)
+    return ProtectionPlan(options, places, backups, copies)
 
 
 def run(client: Client, plan: ProtectionPlan, console: Console) -> ProtectOutcome:
@@ -70,7 +72,8 @@ def run(client: Client, plan: ProtectionPlan, console: Console) -> ProtectOutcom
         plan.backups.set_up()
         kit_path, schedule = plan.backups.kit_path, plan.backups.slot.name
     if options.replicas:
-        site.start_replicas(client, on_part_time=plan.on_part_time)
+        spare_folders.prepare(client, plan.replicas.spares, console)
+        site.start_replicas(client, on_part_time=plan.replicas.on_part_time)
     deadline = Deadline(options.timeout_s)
     try:
         problems = progress.follow(

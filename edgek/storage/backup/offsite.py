@@ -19,6 +19,7 @@ from edgek.api.share import normal_path
 from edgek.controllers.claims import freeze_limits
 from edgek.controllers.storage import places
 from edgek.errors import NotFound, Unavailable
+from edgek.host.mounts.folders import REPLICAS
 from edgek.host.mounts.protected import Protected
 from edgek.storage.backup import images, projects
 from edgek.storage.backup.context import Context, Job, Progress, ProjectJob
@@ -217,6 +218,7 @@ async def _resolve_path(context: Context, path: str, repository: str) -> tuple[P
         (f"{at}/{MARKER}" if is_shared else at, is_shared)
         for at, is_shared in local.directories().items()
     ]
+    classes += ((str(each.path / REPLICAS), False) for each in local.folders() if each.has_replicas)
     absent = {m.point for m in inspected.tables.fstab if "noauto" not in m.options}
     absent -= {m.point for m in inspected.tables.host}  # An automount is in that table.
 

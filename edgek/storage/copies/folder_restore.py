@@ -1,7 +1,8 @@
 """Restores the data of a provisioned volume into a host folder on this node.
 
 `controllers/claims/folders.py` lists the steps. All its state is in the store, and the provisioned
-volume stays until the folder is complete, so it resumes after a power cut.
+volume stays until the folder is complete, so it resumes after a power cut. A replica that lies in
+the folder's grant is renamed instead: see `folder_rename.py`.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from edgek.projects import spared_files
 from edgek.projects.spared_files import Scope
 from edgek.storage.commits import commit
 from edgek.storage.context import Context
+from edgek.storage.copies.folder_rename import FolderRename
 from edgek.storage.copies.ledger import Ledger
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import checks, mounts
@@ -66,6 +68,7 @@ class FolderRestore:
         self._context, self._volumes = context, volumes
         self._copies, self._ledger = copies, ledger
         self._workers = copies.workers
+        self.renaming = FolderRename(context, volumes, copies.workers)
 
     async def prepare(self, folder: PersistentVolume, source: str) -> None:
         """Check that the folder's files can be replaced, and pre-copy them while its pods run."""
@@ -268,14 +271,60 @@ class FolderRestore:
         volumes, snapshot = self._volumes, self._context.snapshot
         path = volume.metadata.annotations[pv.INTO_FOLDER]
         target = folders.target_of(volume)
-        source = str(await volumes.ensure(volume))
         former = folders.former_of(volume, snapshot)
         # Files are the claim's only if this node has used them for it.
         used = former if former and former.metadata.uid in volumes.state.static else None
 
         await volumes.wait_stopped(volume)
         await self._check_disk(volume, path, used)
-        plan = await self._plan(volume, path, source, used)
+        is_renamed = await self.renaming.applies_to(volume) and await self._rename(volume, used)
+        if not is_renamed:
+            await self._copy_files(volume, former, used)
+        await commit(
+            self._context, lambda: folder_restore.end(self._latest(volume), target, snapshot)
+        )
+
+        note = folders.placed_note(volume, snapshot)
+        claim = claims.claim_named_by(volume, snapshot)
+        if claim and note:
+            self._context.emit(claim, "Normal", "FilesDiffered", note)
+        if not is_renamed:
+            await self._remove_if_replaced(volume)
+        elif _is_replaced(volume, self._context):
+            await self.renaming.forget(volume)
+        if former:
+            volumes.problems.pop(former.key.name, None)
+        volumes.recheck()
+
+    async def _rename(self, volume: PersistentVolume, used: PersistentVolume | None) -> bool:
+        """Rename the claim's `used` folder into the trash, and the volume into its place. Return
+        False if the files must be copied."""
+        if used:
+            old_files = await self.renaming.trash(volume, used)
+            if old_files == "Untouched":
+                return False
+            if not folder_restore.has_begun(volume):
+                is_trashed = old_files == "Trashed"
+                note = (
+                    f"What {used.data_path()} held before went to the trash of host "
+                    f"{used.node()}, in the entry {folders.entry_name(used)}."
+                )
+                findings = Findings(note=note if is_trashed else "")
+                await self._commit_begin(volume, findings, is_trashed=is_trashed)
+                if not await self.renaming.rename(volume):  # A copy needs the new records.
+                    raise Unavailable(f"{used.data_path()} is not free yet; edgek tries again")
+                return True
+        return await self.renaming.rename(volume)
+
+    async def _copy_files(
+        self,
+        volume: PersistentVolume,
+        former: PersistentVolume | None,
+        used: PersistentVolume | None,
+    ) -> None:
+        """Copy the folder's present files to the trash, and the volume's into the folder."""
+        source = str(await self._volumes.ensure(volume))
+        plan = await self._plan(volume, volume.metadata.annotations[pv.INTO_FOLDER], source, used)
         await self._check_plan(volume, plan, used)
         await self._check_none_open(plan)
         if plan.scope.parts and not folder_restore.has_begun(volume):
@@ -283,17 +332,6 @@ class FolderRestore:
             if plan.saved:  # Its copy for the trash has taken time.
                 await self._check_none_open(plan)
         await self._write_files(volume, plan, former)
-        await commit(
-            self._context, lambda: folder_restore.end(self._latest(volume), target, snapshot)
-        )
-
-        note = folders.placed_note(volume, snapshot)
-        if plan.claim and note:
-            self._context.emit(plan.claim, "Normal", "FilesDiffered", note)
-        await self._remove_if_replaced(volume)
-        if former:
-            volumes.problems.pop(former.key.name, None)
-        volumes.recheck()
 
     async def _plan(
         self, volume: PersistentVolume, path: str, source: str, used: PersistentVolume | None
@@ -357,16 +395,28 @@ class FolderRestore:
             findings = await self._compare(volume, plan.scope, plan.source, saved)
         elif saved:
             await self._trash(saved, 0.0)
+        is_trashed = saved is not None
+        await self._commit_begin(volume, findings, is_trashed=is_trashed, written_at=written_at)
+
+    async def _commit_begin(
+        self,
+        volume: PersistentVolume,
+        findings: Findings,
+        *,
+        is_trashed: bool,
+        written_at: float = 0,
+    ) -> None:
+        path = volume.metadata.annotations[pv.INTO_FOLDER]
 
         def writes() -> Sequence[Write]:
             """Return the writes that mark the restore as begun. Raises Conflict."""
             latest = self._latest(volume)
-            if latest.metadata.annotations.get(pv.INTO_FOLDER) != plan.path:
+            if latest.metadata.annotations.get(pv.INTO_FOLDER) != path:
                 raise Conflict("its folder was changed meanwhile")
             return folder_restore.begin(
                 latest,
                 self._context.snapshot,
-                trashed=saved is not None,
+                trashed=is_trashed,
                 written_at=written_at,
                 found=findings,
             )

@@ -15,7 +15,7 @@ from edgek.controllers.storage import emptied, retention
 from edgek.errors import Conflict, Unavailable
 from edgek.network import pacing
 from edgek.storage.context import DIRECTORY, Context
-from edgek.storage.copies import relay
+from edgek.storage.copies import folder_rename, relay
 from edgek.storage.copies.interface import (
     SNAPSHOT_PREFIX,
     TEMPORARY,
@@ -45,9 +45,20 @@ class Receiving:
         """Receive the copy that another node offers."""
         _refuse_old_stream(offer, node)
         self._refuse_superseded(offer, node)
-        directory = await self._directory(offer, "")
+        directory = await self._lasting_directory(offer)
         async with self._receiver(offer, directory, node, "") as worker:
             await relay.receive(worker, sender, pacing.of_node(self._context.config))
+
+    async def _lasting_directory(self, offer: Mapping[str, Any]) -> str:
+        """Choose the directory for another node's copy. Raises Conflict if that is a replica which
+        is relocated meanwhile, since the pass would begin a second copy in its old directory."""
+        name = offer["name"]
+        if not name.startswith(replicas.PREFIX):
+            return await self._directory(offer, "")
+        await self._store.staged.expect(name, offer.get("point", ""))
+        with self._store.exclusive(name):
+            return await self._directory(offer, "")
+        raise Conflict(f"make the copy {name}: it was moved, activated or sent anew")
 
     @asynccontextmanager
     async def from_here(
@@ -80,7 +91,7 @@ class Receiving:
     async def _directory(self, offer: Mapping[str, Any], preferred: str) -> str:
         """Choose and prepare the class directory for an offered copy. A copy stays where it is, or
         else goes to the disk of its future folder, to `preferred` or to the disk of its class. A
-        copy is never on a shared disk."""
+        folder's replica goes into that folder's grant. A copy is never on a shared disk."""
         volumes = self._volumes
         if "folder" in offer:
             preferred = volumes.beside(offer["folder"]) or preferred
@@ -90,7 +101,12 @@ class Receiving:
         present = directory_with(await self._store.staged.stored(), offer["name"])
         directory = present or preferred or of_class or default
         await self._store.prepare(directory, shared=False)
-        return directory
+        # Only now is it certain that the usual directory does not have the replica.
+        if present or not offer["name"].startswith(replicas.PREFIX):
+            return directory
+        if inside := folder_rename.directory_for_new(offer["claim_uid"], volumes, self._context):
+            await self._store.prepare(inside, shared=False)
+        return inside or directory
 
     @asynccontextmanager
     async def _receiver(

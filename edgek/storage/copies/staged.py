@@ -69,9 +69,12 @@ class StagedCopies:
             await self._switch(ready)
 
     @asynccontextmanager
-    async def kept(self, names: Collection[str]) -> AsyncIterator[None]:
-        """Refuse transfers and switches of these copies during the block."""
+    async def kept(self, names: Collection[str], *, alone: bool = False) -> AsyncIterator[None]:
+        """Refuse transfers and switches of these copies during the block. With `alone`, raise
+        Conflict if another block keeps one."""
         async with self._lock:
+            if alone:
+                self._refuse_kept(names)
             self._kept += names
         try:
             yield
@@ -82,7 +85,9 @@ class StagedCopies:
     def _refuse_kept(self, names: Collection[str]) -> None:
         """Raise Conflict if one of the copies is locked by `kept`."""
         if any(name in self._kept for name in names):
-            raise Conflict("the project's copies are in use for a recovery", hint="try again")
+            raise Conflict(
+                "the project's copies are being moved, or used for a recovery", hint="try again"
+            )
 
     async def _stage(self, point: str, unchanged: Unchanged) -> None:
         """Stage the copies that their receivers have skipped. The caller has the lock."""
@@ -112,7 +117,24 @@ class StagedCopies:
                     answer = await self._volumes.disks.change("copies_and_staged", directory)
                     stored[directory] = answer["complete"]
                     staged[directory] = answer["staged"]
+        _hide_older_twins(stored)
         return stored, staged
+
+
+def _hide_older_twins(stored: Stored) -> None:
+    """Let a copy count as incomplete if another directory has a newer one of its name, or an
+    earlier directory an equal one. A crash in `stored.relocate` leaves such twins."""
+    newest = dict[str, dict[str, Any]]()
+    for copies in stored.values():
+        for name, record in copies.items():
+            if record and (name not in newest or _recency(record) > _recency(newest[name])):
+                newest[name] = record
+    for copies in stored.values():
+        copies.update({name: None for name in copies if copies[name] is not newest.get(name)})
+
+
+def _recency(record: Mapping[str, Any]) -> tuple[int, float]:
+    return record["epoch"], record["taken_at"]
 
 
 def _half_switched(stored: Stored, staged: Staged) -> Staged:

@@ -175,6 +175,13 @@ class CopyStore:
                 self._interrupt(name)
             yield
 
+    @asynccontextmanager
+    async def kept_alone(self, name: str) -> AsyncIterator[trio.CancelScope]:
+        """Combine `kept` and `exclusive`. Raises Conflict if a recovery keeps the copy already."""
+        async with self.staged.kept([name], alone=True):
+            with self.exclusive(name) as scope:
+                yield scope
+
     @contextmanager
     def exclusive(self, name: str) -> Iterator[trio.CancelScope]:
         """Run a block that writes or uses the copy `name`. It is cancelled when another such block

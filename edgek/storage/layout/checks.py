@@ -11,7 +11,7 @@ from typing import Any
 
 from edgek.api import parsed_texts, share
 from edgek.api.grant import host_command
-from edgek.host.mounts.folders import SNAPSHOTS, is_personal
+from edgek.host.mounts.folders import REPLICAS, SNAPSHOTS, is_personal, is_replica_directory
 from edgek.host.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (
     UNIT,
@@ -60,6 +60,11 @@ def class_directory(facts: Inspection, *, used_before: bool, shared: bool, user:
     path = facts.path
     if problem := disk(facts):
         return problem
+    if is_replica_directory(path) and not (facts.marked and facts.resolved[path] == path):
+        return (
+            f"{REPLICAS} is missing in a granted folder, whose disk is probably not mounted. Mount "
+            "it. If the directory was removed, give that grant again: see `edgek host list`"
+        )
     if facts.marked:
         return ""
     if path.endswith(f"/{SNAPSHOTS}"):  # Only a grant makes it.

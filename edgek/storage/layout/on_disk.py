@@ -188,7 +188,7 @@ def trash_copy(path: str, record: Mapping[str, Any]) -> None:
     name, number, time = (record["copy"][key] for key in ("name", "generation", "taken_at"))
     generation = f"{path}/{COPIES}/{name}/{number}"
     wanted = record.get("entry") or f"pvc-{name[:200]}-{int(time)}"
-    entry = _move_to_trash(path, f"{generation}/data", wanted, record)
+    entry = move_to_trash(path, f"{generation}/data", wanted, record)
     if name.startswith(("replica-", "snapshot-")) and os.path.exists(f"{generation}/listing"):
         _succeeds(_keep_listing, generation, f"{path}/{TRASH}", entry, record["copy"])
 
@@ -277,7 +277,7 @@ def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
     """Move a volume into the trash. Return False if it must wait because it is still mounted."""
     if _is_mounted(name):
         return False
-    _move_to_trash(path, f"{path}/{name}", name, record)
+    move_to_trash(path, f"{path}/{name}", name, record)
     _succeeds(os.unlink, f"{path}/{MARKER}/{name}.json")
     return True
 
@@ -288,7 +288,7 @@ def make_trash(path: str) -> str:
     return f"{path}/{TRASH}"
 
 
-def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> str:
+def move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> str:
     """Move a directory into the trash with its record. Return its name, which may get a number."""
     make_trash(path)
     entry = name

@@ -24,7 +24,7 @@ from edgek.cluster.cache import claims
 from edgek.controllers.claims.folders import why_unfinished
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict, FolderMissing, PathDenied, Unavailable
-from edgek.host.mounts.folders import DOCKER_MODE, FOLDER, Folders
+from edgek.host.mounts.folders import DOCKER_MODE, FOLDER, Folders, is_replica_directory
 from edgek.host.mounts.model import Mount, PathRefused
 from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
 from edgek.storage.layout import checks, mounts, records
@@ -173,8 +173,11 @@ class Directories:
 
     def directories(self) -> dict[str, bool]:
         """Return every directory that may hold provisioned volumes, and whether it is shared."""
-        is_shared = dict.fromkeys(self.state.directories, False)
-        is_shared |= dict.fromkeys(self.folders().snapshot_directories(), False)
+        folders = self.folders()
+        # A directory for replicas ends with its grant.
+        used = (path for path in self.state.directories if not is_replica_directory(path))
+        of_grants = (*folders.snapshot_directories(), *folders.replica_directories())
+        is_shared = dict.fromkeys((*used, *of_grants), False)
         is_shared |= {self.class_directory(c): c.is_shared() for c in self.classes().values()}
         for volume in self.here():
             if path := directory_of(volume):

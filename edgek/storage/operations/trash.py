@@ -32,7 +32,7 @@ from edgek.controllers.claims import known_copies
 from edgek.controllers.claims.planner import NAME_CHARS_MAX
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict, EdgekError, NotFound
-from edgek.host.mounts.folders import SNAPSHOTS
+from edgek.host.mounts.folders import REPLICAS, SNAPSHOTS
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import (
@@ -181,7 +181,7 @@ async def admitted(
     old = context.store.get(key)
     directory = str(entry.directory)
     classes = [n for n, c in volumes.classes().items() if volumes.class_directory(c) == directory]
-    if directory.endswith(f"/{SNAPSHOTS}"):
+    if directory.endswith((f"/{SNAPSHOTS}", f"/{REPLICAS}")):
         classes.append(claims.default_class(context.cache.snapshot))
     recorded = entry.volume.spec.storage_class_name if entry.volume else None
     class_name = recorded if recorded and not entry.folder else next(iter(classes), "")

@@ -2,6 +2,9 @@
 
 That commit comes before the copies are put in place, and also marks a person's order as done. So
 after a crash, the order is either carried out again or finished by the volumes' own records.
+
+A copy that lies in its folder's grant stays in that directory. The project then goes into its
+folders without a person's preparation, if all of them are free.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -17,6 +20,7 @@ from typing import NamedTuple
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import WorkloadVersion
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
@@ -33,6 +37,7 @@ from edgek.projects.project import Project
 from edgek.projects.recovery import failover, move_plan, moved_workloads, new_home
 from edgek.storage.commits import commit
 from edgek.storage.context import Context
+from edgek.storage.copies import folder_rename
 from edgek.storage.copies.damage_gate import Damaged
 from edgek.storage.layout import on_disk
 from edgek.storage.local.directories import directory_of
@@ -55,6 +60,9 @@ class Found(NamedTuple):
     ran: Sequence[WorkloadVersion]  # on their data; empty for the copies of older releases
     taken_at: float
     is_final: bool
+    homes: Mapping[str, str]  # by claim, the replica directories of grants that have the copies
+    fills_folders: bool  # The project's folders get the data, even if nobody prepares them.
+    only_renames: bool  # Nothing is copied for that.
 
 
 class Failovers:
@@ -80,9 +88,38 @@ class Failovers:
                 raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
             for part in parts:
                 await self.require_whole(part.replica, request=request)
-            await self._require_room(parts, lost)
+            homes = await self._homes(parts, lost)
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
-            yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
+            taken_at = min(part.time for part in parts)
+            on_folders = _on_folders(parts, snapshot)
+            renamed = [claim for claim in on_folders if self._is_renamed(claim, homes)]
+            fills = bool(renamed) and await self._are_free(project, names, on_folders)
+            only_renames = fills and renamed == on_folders
+            yield Found(parts, kept.workloads, taken_at, is_final, homes, fills, only_renames)
+
+    def _is_renamed(self, claim: PersistentVolumeClaim, homes: Mapping[str, str]) -> bool:
+        """Return whether one rename makes the claim's copy its folder."""
+        wanted = folder_rename.directory_for(claim, self._volumes)
+        return homes.get(claim.key.name) == wanted
+
+    async def _are_free(
+        self, project: str, names: Collection[str], on_folders: Sequence[PersistentVolumeClaim]
+    ) -> bool:
+        """Return whether all of the project can go to this node, and its folders are free here."""
+        if move_plan.of_failover(project, self._me, names, self._context.snapshot) is None:
+            return False
+        renaming = self._volumes.folder_restore.renaming
+        return all([await renaming.is_free(claim) for claim in on_folders])
+
+    async def is_in_grant(self, replica: VolumeReplica) -> bool:
+        """Return whether the replica's copy lies in a granted folder. Raises NotFound."""
+        if not self._volumes.folders().replica_directories():
+            return False
+        name = replicas.copy_name(replica, self._context.snapshot)
+        return bool(self._replica_directory_of(await self._volumes.copies.path(name)))
+
+    def _replica_directory_of(self, path: Path) -> str:
+        return next(filter(path.is_relative_to, self._volumes.folders().replica_directories()), "")
 
     async def require_whole(self, replica: VolumeReplica, *, request: str = "") -> None:
         """Raise Damaged unless the replica's copy is as listed, or a person has accepted it. The
@@ -100,17 +137,21 @@ class Failovers:
                 await report(self._context, [(replica, {"check": found})], durable=True)
             raise
 
-    async def _require_room(self, parts: Sequence[ClaimCopy], lost: str) -> None:
-        """Raise Unavailable if a copy must go to another disk, and does not fit there. The others
-        are only renamed, and one listing shows that for all of them."""
+    async def _homes(self, parts: Sequence[ClaimCopy], lost: str) -> dict[str, str]:
+        """Return the `homes` of these copies. Raises Unavailable if another must go to the disk of
+        its class, and does not fit there."""
         copies = self._volumes.copies
         located = await copies.located()
+        homes = dict[str, str]()
         for part in parts:
             name = replicas.copy_name(part.replica, self._context.snapshot)
-            new = self._successor(part, lost)
-            beside = Path(directory_of(new), on_disk.COPIES)
-            if name not in located or not Path(located[name].generation).is_relative_to(beside):
+            generation = Path(located[name].generation if name in located else "")
+            if home := self._replica_directory_of(generation):
+                homes[part.claim] = home
+            new = self._successor(part, lost, home)
+            if not generation.is_relative_to(Path(directory_of(new), on_disk.COPIES)):
                 await copies.require_room(name, new)
+        return homes
 
     async def promote(
         self, project: str, lost: str, names: Collection[str], is_due: Callable[[], bool]
@@ -130,7 +171,7 @@ class Failovers:
         try:
             if names:
                 async with self.found(
-                    order.project, order.lost, names, request=f"{order.key} {order.at}"
+                    order.project, order.lost, names, request=order.request
                 ) as found:
                     done = evolve(
                         order,
@@ -200,9 +241,13 @@ class Failovers:
         """Return the writes of the switch. Raises Conflict."""
         snapshot = self._context.snapshot
         now = time.time()
-        successors = [self._successor(p, lost, EPOCHS_AHEAD if done else 0) for p in found.parts]
+        ahead = EPOCHS_AHEAD if done else 0
+        successors = [
+            self._successor(part, lost, found.homes.get(part.claim, ""), ahead)
+            for part in found.parts
+        ]
         writes = list[Write]()
-        if done and done.has_home:
+        if found.fills_folders or (done and done.has_home):
             successors, writes = _into_folders(project, successors, snapshot)
         claims = filter(None, (replicas.claim_of(part.replica, snapshot) for part in found.parts))
         since = found.taken_at
@@ -226,8 +271,9 @@ class Failovers:
         )
         return [*writes, *(self._order_write(done) if done else ())]
 
-    def _successor(self, part: ClaimCopy, lost: str, ahead: int = 0) -> PersistentVolume:
-        """Return the volume that the copy becomes. Raises Conflict."""
+    def _successor(self, part: ClaimCopy, lost: str, home: str, ahead: int = 0) -> PersistentVolume:
+        """Return the volume that the copy becomes, in `home` or else in the directory of its class.
+        Raises Conflict."""
         snapshot = self._context.snapshot
         volume = replicas.volume_of(part.replica, snapshot)
         if volume is None or volume.node() != lost:
@@ -237,7 +283,7 @@ class Failovers:
         epoch = max(volume.epoch(), part.copy.epoch) + ahead
         model = with_annotations(volume, {pv.EPOCH: str(epoch)})
         name = replicas.copy_name(part.replica, snapshot)
-        return switch.successor(model, self._me, snapshot, from_copy=name)
+        return switch.successor(model, self._me, snapshot, from_copy=name, home=home)
 
     def _order_write(self, order: Order) -> tuple[Write, ...]:
         """Return the write that updates the order, unless it was withdrawn or replaced."""
@@ -246,6 +292,12 @@ class Failovers:
         if member is None or not any((o.key, o.at) == (order.key, order.at) for o in orders):
             return ()
         return edit(member, with_annotations(member, order.annotations()))
+
+
+def _on_folders(parts: Sequence[ClaimCopy], snapshot: Snapshot) -> list[PersistentVolumeClaim]:
+    """Return those claims of the copies that stand for a folder or a file of their project."""
+    every = (replicas.claim_of(part.replica, snapshot) for part in parts)
+    return [claim for claim in every if claim and claim.folder()]
 
 
 def _into_folders(

@@ -126,7 +126,8 @@ class Keeper:
                 states.append((replica.status, marks, lost))
         node = snapshot.get(Node, "", me)
         disks = [(s.path, s.problem) for s in node.status.storage] if node and states else []
-        return states, disks, sorted(self._records)
+        views = [each.is_mounted(0) for each in self._volumes.folders() if each.has_replicas]
+        return states, disks, views, sorted(self._records)
 
     def _remember(self) -> None:
         """Note the volume and the claim of each replica that is or will be on this node."""
@@ -198,9 +199,11 @@ class Keeper:
             return True
         class_name = volume.spec.storage_class_name if volume else None
         of_class = self._volumes.classes().get(class_name or "")
+        directories = self._volumes.folders().replica_directories()
+        if of_class is not None:
+            directories.append(self._volumes.class_directory(of_class))
         try:
-            if of_class is not None:
-                directory = self._volumes.class_directory(of_class)
+            for directory in directories:
                 await self._volumes.inspect_directory(directory, shared=False)
         except Unavailable:
             return True

@@ -34,6 +34,7 @@ from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.checker import Checker
 from edgek.storage.replicas.failover import Failovers, Found
 from edgek.storage.replicas.keeper import Keeper, KeptPoint
+from edgek.storage.replicas.relocation import Relocation
 from edgek.storage.replicas.sender import Sender, described
 from edgek.storage.replicas.stopper import Stopper
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -91,6 +92,7 @@ class Replicas:
             nursery.start_soon(self._repeat, send)
             nursery.start_soon(self._repeat, self._stopper.step)
             nursery.start_soon(self._repeat, self.checker.step)
+            nursery.start_soon(self._repeat, Relocation(context, self._volumes, self._keeper).step)
             await self._repeat(self._keep)
 
     async def shut_down(self, budget_s: float) -> None:
@@ -132,7 +134,7 @@ class Replicas:
         async with (
             self._lock,
             self._failovers.found(
-                order.project, order.lost, order.volumes, request=f"{order.key} {order.at}"
+                order.project, order.lost, order.volumes, request=order.request
             ) as found,
         ):
             return found
@@ -275,7 +277,8 @@ class Replicas:
         if due := self._group_due_in_s(group, unwanted):
             return due
         try:
-            if len(group) == 1 and not snapshot.has(ProjectHistory, first.key.namespace):
+            is_alone = len(group) == 1 and not snapshot.has(ProjectHistory, first.key.namespace)
+            if is_alone and not await self._failovers.is_in_grant(first):
                 await self._promote_alone(first, volume.node())
             else:
                 await self._failovers.promote(

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
         fetched,
         in_place,
         open_files,
+        renaming,
         rewind,
         sub_folders,
         survey,
@@ -58,6 +59,7 @@ else:
     fetched = _Unloaded("folders.fetched")
     in_place = _Unloaded("folders.in_place")
     open_files = _Unloaded("folders.open_files")
+    renaming = _Unloaded("folders.renaming")
     rewind = _Unloaded("folders.rewind")
     sub_folders = _Unloaded("folders.sub_folders")
     survey = _Unloaded("folders.survey")
@@ -129,6 +131,7 @@ RECEIVE = _stream("receive", receiver.receive)
 # Stored copies
 ACTIVATE = _change("activate", stored.activate)
 DUPLICATE = _change("duplicate", stored.duplicate)
+RELOCATE = _change("relocate", stored.relocate)
 DISCARD = _change("discard", stored.discard)
 REMOVE = _change("remove", stored.remove)
 KEEP = _change("keep", fetched.keep, confines=True)
@@ -162,3 +165,6 @@ CHECK = _change("check", in_place.check)
 PUT = _change("put", in_place.put, confines=True)
 MAKE_DRAFT = _change("make_draft", draft.make, confines=True)
 PUT_DRAFT = _change("put_draft", draft.put, confines=True)
+TRASH_FOLDER = _query("trash_folder", renaming.trash_folder)
+INTO_FOLDER = _query("into_folder", renaming.into_folder)
+FORGET_RENAMED = _change("forget_renamed", renaming.forget)

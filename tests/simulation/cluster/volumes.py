@@ -16,6 +16,7 @@ import trio
 
 from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.grant import Grant
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
@@ -72,6 +73,20 @@ class Store:
         return agent.commit(*writes, who="person" if REQUEST.get() else "storage")
 
 
+class FolderGrants:
+    """The grants with replicas that a machine has when its agent starts. The storage is not
+    told of others, because only `granted_replicas.py` models views."""
+
+    def __init__(self, grants: Sequence[Grant]) -> None:
+        self.all = tuple(grant for grant in grants if "replicas" in grant.options)
+
+    def of(self, type_: str) -> tuple[Grant, ...]:
+        return tuple(grant for grant in self.all if grant.type == type_)
+
+    def listen(self, changed: Callable[[], None]) -> None:
+        pass
+
+
 class Volumes:
     """It is also the `LocalPods` and the `Leases` of its storage."""
 
@@ -88,7 +103,7 @@ class Volumes:
             config=agent.config, store=store, cache=agent.cache, health=agent.board,
             emit=self._emit, pods=self, connect=partial(self._connect, Volumes._serve_copy),
             root=self._drive, helper=Workers(self._drive), leases=self,
-            copy_images=self._copy_images,
+            copy_images=self._copy_images, grants=FolderGrants(agent.machine.grants),
         ))  # fmt: skip
         self.api = server.Context(
             agent.config, store, agent.cache, None, dict, now=agent.wall,
@@ -185,6 +200,12 @@ class Volumes:
 
     def check_folders(self) -> None:
         pass  # Its containers have no mount tables.
+
+    def retry_claims(self) -> None:
+        pass
+
+    async def check_mounts(self) -> None:
+        pass
 
     def is_using(self, claim: ObjectKey) -> bool:
         boxes = self.agent.machine.containers.values()

@@ -55,7 +55,7 @@ BUGS = {
         ("silent", "volume", trials.from_a_backup, trials.nothing),
     ),
     "what a restore in place replaces is put where nobody finds it": (
-        ((on_disk, "_move_to_trash", _put_aside),),
+        ((on_disk, "move_to_trash", _put_aside),),
         ("kept", "folder", trials.back_after_a_failover, trials.nothing),
     ),
     "a restore in place keeps nothing of the folder": (

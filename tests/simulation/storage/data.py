@@ -32,6 +32,7 @@ from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Create, Replace, Write
 from edgek.controllers.claims import replicas
 from edgek.controllers.storage import losses
+from edgek.host.mounts.folders import REPLICAS
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX
 from edgek.storage.layout.on_disk import REMOVING, TRASH
 from tests.simulation.controllers.host import Broken
@@ -52,7 +53,8 @@ SLACK_S = 2.0  # Losses are told in whole seconds.
 # Where a person can get at data: a backup or a static volume, a folder, a volume or an orphan, the
 # trash, a snapshot or a replica. A draft, or the copy that a move or a restore works with, is not.
 LISTED = re.compile(
-    r"/[^/]+/([^/]+|project/[^/]+|state/volumes/([^./][^/]*|\.edgek/trash/[^/]+"
+    rf"/[^/]+/([^/]+|project/[^/]+|(state/volumes|project/{REPLICAS})/"
+    r"([^./][^/]*|\.edgek/trash/[^/]+"
     rf"|\.edgek/copies/({SNAPSHOT_PREFIX}|{replicas.PREFIX})[^/]+/\d+/data))"
 )
 
@@ -268,11 +270,18 @@ class Data:
 
     def _check_no_folder(self, machine: Machine, tree: str) -> None:
         folders = machine.drive.real(drive.FOLDERS)
-        if os.path.commonpath((tree, folders)) in (tree, folders):
+        is_edgeks = tree.startswith(f"{folders}/{REPLICAS}/")
+        if not is_edgeks and os.path.commonpath((tree, folders)) in (tree, folders):
             raise Broken(f"folder: {machine.name} takes {tree.removeprefix(machine.drive.home)}")
 
     def renaming(self, machine: Machine, source: str, target: str) -> None:
-        self._check_no_folder(machine, source)
+        is_mounted = any(
+            machine.drive.real(mount.path) == source
+            for box in machine.containers.values()
+            for mount in box.mounts
+        )
+        if is_mounted or f"/{REPLICAS}/{TRASH}/" not in target:  # A stale folder may go there.
+            self._check_no_folder(machine, source)
         now, name = self.world.net.now, os.path.basename(source)
         if f"/{TRASH}/" in target:
             self.world.note(f"{machine.name} moves {name} into the trash")

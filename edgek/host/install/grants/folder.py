@@ -26,7 +26,14 @@ from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.host.facts import grant_file
 from edgek.host.install import record
-from edgek.host.install.grants import bindfs, folder_files, idmap, snapshot_directory, views
+from edgek.host.install.grants import (
+    bindfs,
+    folder_files,
+    idmap,
+    replica_directory,
+    snapshot_directory,
+    views,
+)
 from edgek.host.install.grants.base import Files, GrantType, file_name
 from edgek.host.install.grants.idmap import Extent, opened
 from edgek.host.install.grants.refusals import safe_folder, settings, why_not_granted
@@ -36,6 +43,7 @@ from edgek.host.mounts.folders import (
     FOLDER,
     HIDDEN_IDS,
     REFRESH,
+    REPLICAS,
     SNAPSHOTS,
     VIEWS,
     Folder,
@@ -173,6 +181,11 @@ def _check(grant: Grant, recorded: Sequence[Grant]) -> None:
         raise InstallError("A folder grant needs systemd. Use setfacl: see `edgek help folders`.")
     refuse_home(path)
     for other in map(Folder.of, _replaced(grant, recorded)):
+        if other.has_replicas and replica_directory.held(other):
+            raise InstallError(
+                f"{path} holds the granted folder {other.path}, which has replicas that pods would "
+                f"then see. Revoke that first, and remove {other.path / REPLICAS}."
+            )
         # The new grant must disarm what the pods of the old one still make.
         if other.disk != folder.disk and Path(other.disk) not in _disks_below(folder):
             raise InstallError(
@@ -457,9 +470,17 @@ def _apply(grant: Grant, files: Files) -> None:
     _refuse_missing_disk(folder)
     if is_new:
         share_files(folder, create=True)
+    if folder.has_replicas:
+        make_replica_directory(folder)
     if run("systemctl", "reload-or-restart", unit, check=False).returncode:
         log = run("journalctl", "-u", unit, "-n", "5", "-o", "cat", check=False).stdout
         raise InstallError(f"{unit} failed:\n{log.rstrip()}")
+
+
+def make_replica_directory(folder: Folder) -> None:
+    _refuse_missing_disk(folder)
+    with _open(folder) as fd:
+        replica_directory.create(folder, fd)
 
 
 def _install_refresher(files: Files, program: str) -> None:
@@ -481,6 +502,22 @@ def share_files(folder: Folder, *, create: bool = False) -> None:
 def _refuse_use(grant: Grant) -> None:
     """A container keeps its view, and could make a setuid file when nothing disarms it any more."""
     folder = Folder.of(grant)
+    for pid, mount in _uses(folder):
+        raise InstallError(
+            f"A container, or a copy that edgek is making (process {pid}), has "
+            f"{folder.path} at {mount.point!s:.200}. Stop what uses it, wait with "
+            "`edgek wait --settled`, and try again."
+        )
+
+
+def is_mounted_whole(folder: Folder) -> bool:
+    """Return whether a container or a worker has all of a granted folder."""
+    view = Table(entries()).holding(folder.view(0))
+    return any((m.device, m.root) == (view.device, view.root) for _, m in _uses(folder))
+
+
+def _uses(folder: Folder) -> Iterator[tuple[str, MountEntry]]:
+    """Yield each process that has a part of the folder's view mounted, with that mount."""
     parts = [mount for mount in entries() if mount.point.is_relative_to(folder.view(0))]
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         with contextlib.suppress(OSError):  # It has ended.
@@ -488,11 +525,7 @@ def _refuse_use(grant: Grant) -> None:
                 is_edgeks = VIEWS.name in mount.point.parts or "sub-path" in mount.point.parts
                 same = (view for view in parts if view.device == mount.device)
                 if mount.maps_ids and not is_edgeks and any(_is_above(v, mount) for v in same):
-                    raise InstallError(
-                        f"A container, or a copy that edgek is making (process {pid}), has "
-                        f"{folder.path} at {mount.point!s:.200}. Stop what uses it, wait with "
-                        "`edgek wait --settled`, and try again."
-                    )
+                    yield pid, mount
 
 
 def _revoke(grant: Grant) -> None:
@@ -511,6 +544,10 @@ def _clean_up(folder: Folder) -> None:
     # The folder may be gone, or its disk.
     missing = contextlib.suppress(FileNotFoundError, NotADirectoryError)
     with missing, _open(folder) as fd, idmap.clone(fd, recursive=False) as top:
+        if folder.has_replicas and replica_directory.held(folder):
+            print(replica_directory.leftover_note(folder), file=sys.stderr)
+        elif folder.has_replicas:
+            replica_directory.remove_if_empty(fd)
         if folder.keeps_owners:
             removed = f"Removed setuid, setgid and capabilities in {folder.path}:"
             folder_files.disarm(top, lambda file: print(removed, file, file=sys.stderr))

@@ -7,7 +7,7 @@ agent sees only whole grants, and whatever an interruption leaves can be found a
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from attrs import evolve
@@ -16,10 +16,22 @@ from edgek.api.grant import Grant, host_command
 from edgek.host.facts import grant_file
 from edgek.host.facts.grant_file import GrantEntry
 from edgek.host.install import record
-from edgek.host.install.grants import access, device, docker, folder, lan, monitoring, share, ufw
+from edgek.host.install.grants import (
+    access,
+    device,
+    docker,
+    folder,
+    lan,
+    monitoring,
+    replica_directory,
+    share,
+    ufw,
+)
 from edgek.host.install.grants.base import Files, GrantType, reload
+from edgek.host.install.grants.replica_directory import Redundant
 from edgek.host.install.grants.text import plain
 from edgek.host.install.system import InstallError, exclusive
+from edgek.host.mounts.folders import Folders
 from edgek.util import atomic
 
 FILE = record.FILE.with_name("grants.json")
@@ -96,13 +108,20 @@ def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:
             raise
 
 
-def take_back(type: str, name: str) -> None:
+def take_back(type: str, name: str, redundant: Redundant = tuple) -> None:
     with exclusive():
         wanted = Grant(type=type, name=name)
         if (entry := _find(wanted)) is None:
             raise InstallError(f"This host has no grant {wanted}. See: edgek host list")
+        refuse_last_copies([entry], redundant)
         type_of(wanted).check_revoke(entry.grant)
         _remove(entry.grant)
+
+
+def refuse_last_copies(entries: Iterable[GrantEntry], redundant: Redundant) -> None:
+    """Raise InstallError if one of these grants holds data that edgek may have nowhere else."""
+    for granted in Folders(entry.grant for entry in entries if not entry.pending):
+        replica_directory.refuse_last_copies(granted, redundant)
 
 
 def repair(report: Callable[[str], None]) -> None:

@@ -1,14 +1,16 @@
 """The route of `edgek node failover`, /apis/edgek.dev/v1/failovers/NODE. Any member serves it.
 
-POST [?dryRun=&keep=&homes=]  records that the node is off, and orders its projects to fail over
-GET                           how far each project is, and which node has each claim
+POST [?dryRun=&keep=&homes=&id=]  records that the node is off, and orders its projects' failover
+GET                               how far each project is, and which node has each claim
 
 `keep` has the claims that stay, as NAMESPACE/NAME, and `homes` the projects whose folders are
-prepared on the node with their copies. Both are lists with commas.
+prepared on the node with their copies. Both are lists with commas. A replica is checked only once
+for all requests with the same `id`, and for their orders.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 
 import orjson
@@ -35,6 +37,7 @@ from edgek.storage.operations.replicas import require_current
 from edgek.util.classes import evolve
 
 PLAN_BYTES = 4 << 20  # at most, in the answer of another node
+ID_CHARS_MAX = 64
 
 
 async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
@@ -52,7 +55,9 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     items = []
     keep = request.query.get("keep").split(",")
     homes = request.query.get("homes").split(",")
-    for node, order in list(reports.planned(lost, snapshot, context.now(), keep)):
+    request_id = request.query.get("id")[:ID_CHARS_MAX] or os.urandom(6).hex()
+    for node, planned in list(reports.planned(lost, snapshot, context.now(), keep)):
+        order = evolve(planned, request=request_id)
         items.append(await _checked(context, request, node, order))
         if not items[-1]["problem"]:
             orders.append((node, evolve(order, has_home=order.project in homes)))
@@ -100,7 +105,8 @@ async def _checked(context: Context, request: Request, node: str, order: Order) 
         if "damage" in error.facts:
             item.update({"damage": error.facts, "lines": [error.hint]})
         return item
-    return reports.plan_item(node, evolve(order, taken_at=found.taken_at), found.ran, snapshot)
+    item = reports.plan_item(node, evolve(order, taken_at=found.taken_at), found.ran, snapshot)
+    return {**item, "fillsFolders": found.fills_folders, "onlyRenames": found.only_renames}
 
 
 async def _asked(
@@ -110,7 +116,7 @@ async def _asked(
     still checks the order when it gets it."""
     if request.peer.node or context.remote is None:
         return None
-    query = Query((("dryRun", "All"), ("keep", request.query.get("keep"))))
+    query = Query((("dryRun", "All"), ("keep", request.query.get("keep")), ("id", order.request)))
     try:
         answer = await forward.fetch(context, Call("POST", request.path, query), node, PLAN_BYTES)
     except EdgekError:

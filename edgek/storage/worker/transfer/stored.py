@@ -81,12 +81,19 @@ def _give_up_others(place: str, *generations: int | str) -> list[str]:
 
 
 def _remove_later(directory: str, *paths: str) -> None:
-    """Rename trees to where nothing uses them, and the agent removes them in the background."""
-    with suppress(OSError):  # The disk may be too full for that.
-        for path in paths:
-            on_disk.make_directories(f"{directory}/{on_disk.REMOVING}", 0o700)
-            on_disk.move(path, f"{directory}/{on_disk.REMOVING}/{os.urandom(8).hex()}")
-    host.remove(*paths)
+    """Have the agent delete trees in the background, or else delete them now."""
+    host.remove(*(path for path in paths if not _expire(directory, path)))
+
+
+def _expire(directory: str, path: str) -> bool:
+    """Rename a tree to where nothing uses it, and the agent deletes it. Return False if that fails,
+    as on a full disk."""
+    try:
+        on_disk.make_directories(f"{directory}/{on_disk.REMOVING}", 0o700)
+        on_disk.move(path, f"{directory}/{on_disk.REMOVING}/{os.urandom(8).hex()}")
+    except OSError:
+        return not os.path.lexists(path)
+    return True
 
 
 def remove(directory: str, name: str) -> None:
@@ -179,6 +186,26 @@ def activate(
     if not keep:
         _unrecord(place)
         dispose(place)
+
+
+def relocate(directory: str, name: str, home: str, draft: str) -> None:
+    """Move a replica to the directory `home`, through the path `draft` there. After a crash, both
+    directories may have it."""
+    place = lock(directory, name)
+    copy = on_disk.read_copy(place)
+    if copy is None:
+        raise Failed("the copy is incomplete", "")
+    target = f"{home}/{COPIES}/{name}"
+    if os.path.lexists(target):
+        _remove(target)
+    on_disk.make_directories(draft, 0o700)
+    keep_only(draft)
+    duplicate(f"{place}/{copy['generation']}", f"{draft}/{copy['generation']}")
+    on_disk.write(f"{draft}/{COPY_RECORD}", copy)
+    on_disk.make_directories(f"{home}/{COPIES}", 0o700)
+    on_disk.move(draft, target)
+    if not _expire(directory, place):
+        _remove(place)
 
 
 def _is_shared_snapshot(name: str, data: str) -> bool:

@@ -24,8 +24,10 @@ from edgek.api.machinery import times
 from edgek.api.saved_path import SavedPath
 from edgek.cluster.store.api import Create, Replace, key_in
 from edgek.errors import Conflict, RepositoryMissing, Unavailable
+from edgek.host.mounts.folders import REPLICAS, Folder, Folders
 from edgek.storage.backup import offsite
 from edgek.storage.local import disks
+from edgek.storage.local.directories import Directories
 from edgek.storage.offsite import layout, restic, sender, unlink
 from edgek.storage.offsite.volumes import Part, Sender
 from edgek.util.tasks.nursery import tasks
@@ -359,6 +361,20 @@ async def test_a_listed_path_is_saved_without_protected_places(node, repository)
     ):  # fmt: skip
         with pytest.raises(Unavailable, match=words):
             await node.send(path=str(path), filled=filled)
+
+
+async def test_a_granted_folder_is_saved_without_its_replicas(node, repository, monkeypatch):
+    granted, view = repository.parent / "granted", repository.parent / "view"
+    folder = Folder(granted, 0, (0,), (0,), "/", keeps_owners=True, has_replicas=True)
+    for directory in (granted, view / REPLICAS / ".edgek"):
+        directory.mkdir(parents=True)
+    (view / "mine").write_text("mine")
+    (view / REPLICAS / ".edgek/theirs").write_text("theirs")
+    monkeypatch.setattr(Folder, "view", lambda *_: view)
+    monkeypatch.setattr(Directories, "folders", lambda _: Folders([folder.grant()]))
+    listed = run(repository, "ls", await node.send(path=str(granted))).decode()
+    assert "/mine" in listed
+    assert "theirs" not in listed
 
 
 async def test_what_a_repair_has_removed_is_sent_again(node, repository):

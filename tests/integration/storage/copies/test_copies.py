@@ -12,7 +12,7 @@ from attrs import evolve
 from trio.testing import memory_stream_pair
 
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unavailable
+from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
 from edgek.storage.copies import relay
 from tests.integration.storage.copies.copying import FAR, disks, fill, pair, pytestmark, successor
 from tests.support.pods.podman_rig import NODE
@@ -47,6 +47,24 @@ async def test_a_copy_keeps_owners_links_holes_and_attributes_and_becomes_a_volu
     assert [each.name for each in await pair.far.volumes.orphans()] == ["pvc-kept", "pvc-next"]
     with pytest.raises(NotFound):
         await copies.activate("c", successor(pair, "pvc-third"))
+
+
+async def test_a_pass_does_not_use_the_directory_that_its_replica_has_just_left(pair, monkeypatch):
+    pair.name, copies = "replica-1", pair.far.copies
+    await pair.send()
+    prepare = copies.prepare
+
+    async def relocate():
+        async with copies.kept_alone(pair.name):
+            pass
+
+    async def overtaken(*arguments, **options):
+        pair.nursery.start_soon(relocate)
+        await prepare(*arguments, **options)
+
+    monkeypatch.setattr(copies, "prepare", overtaken)
+    with pytest.raises(EdgekError, match="it was moved"):
+        await pair.send()
 
 
 async def test_the_last_pass_finds_changes_that_leave_size_and_time_alone(pair):

@@ -98,7 +98,7 @@ class MovingPod:
         )  # fmt: skip
         disks = SimpleNamespace(
             copies=self,
-            snapshots=self,
+            ledger=self,
             folder_restore=self,
             ensure=self.step,
             wait_stopped=self.step,

@@ -109,3 +109,33 @@ def test_podmans_locks_are_refused_and_masked_in_the_shared_memory(tmp_path, mon
         (mask,) = protected.masks([protected.guard(mount(Path(source), at))])
         assert (mask.destination, mask.read_only) == (f"{shm}/{locks.name}", True)
     assert not list(protected.masks([mount(Path("/dev"), "/dev")])), "the pod's own covers it"
+
+
+@pytest.fixture
+def view(tmp_path, monkeypatch):
+    monkeypatch.setattr("edgek.host.mounts.protected.VIEWS", tmp_path / "views")
+    view = tmp_path / "views/owners"
+    for name in (".edgek-snapshots/replicas/pvc-1", "data"):
+        (view / name).mkdir(parents=True)
+    (view / "link").symlink_to(".edgek-snapshots")
+    (view / "self").symlink_to(".")
+    return view
+
+
+@pytest.mark.parametrize("name", [".edgek-snapshots", ".edgek-snapshots/new", "link/replicas"])
+def test_the_replicas_of_a_grant_are_refused_as_a_path_and_as_a_sub_path(tmp_path, view, name):
+    protected = node(tmp_path)
+    for source, part in ((view / name, ""), (view, name)):
+        with pytest.raises(PathRefused, match="replicas"):
+            protected.guard_replicas(mount(source), part)
+    own = mount(view / ".edgek-snapshots/replicas/pvc-1", own=True)
+    assert protected.guard_replicas(own, "") == own
+
+
+@pytest.mark.parametrize(("part", "is_masked"), [("", True), ("self", True), ("data", False)])
+def test_they_are_masked_in_a_mount_of_the_whole_grant(tmp_path, view, part, is_masked):
+    protected = node(tmp_path)
+    guarded = protected.guard_replicas(mount(view), part)
+    masks = protected.with_replica_masks([], [guarded])
+    wanted = ["/host/.edgek-snapshots"] if is_masked else []
+    assert [mask.destination for mask in masks] == wanted

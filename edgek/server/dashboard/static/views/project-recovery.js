@@ -126,7 +126,8 @@ function ProjectFailover({ item: { project, state, node, takenAt, final, claims,
 }
 
 export function FailOver({ subject: node, onClose }) {
-  const path = `${NATIVE}/failovers/${encodeURIComponent(node)}?`;
+  const [id] = useState(() => Math.random().toString(36).slice(2)); // The plan's check of the replicas counts for the failover.
+  const path = `${NATIVE}/failovers/${encodeURIComponent(node)}?id=${id}&`;
   const { plan, state, follow, waiting } = useOperation(path);
   const [isOff, setOff] = useState(false);
   const shown = state ?? plan;
