@@ -168,10 +168,14 @@ def _copy_licences(conda, taken, tree):
     """Copy the licences of the packages that have one of the files, and yield a row for each."""
     for file in sorted(conda.glob("conda-meta/*.json")):
         package = json.loads(file.read_text())
-        if not taken.isdisjoint(package["files"]):
-            texts = f"share/licences/{package['name']}"
+        if taken.isdisjoint(package["files"]):
+            continue
+        texts = f"share/licences/{package['name']}"
+        if package["license"] == "blessing":  # SQLite is in the public domain, and has no text.
+            texts = "-"
+        else:
             shutil.copytree(Path(package["extracted_package_dir"], "info/licenses"), tree / texts)
-            yield package["name"], package["version"], "conda-forge", package["license"], texts
+        yield package["name"], package["version"], "conda-forge", package["license"], texts
 
 
 def _copy_libcrypt(arch, debian, tree):
