@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import shlex
 import shutil
 from collections.abc import Iterator, Sequence
@@ -104,12 +103,13 @@ def make_mistake(host: Host, data: str = DATA) -> None:
         shutil.chown(added, owner.st_uid, owner.st_gid)
 
 
-def fingerprint(host: Host) -> str:
-    """Return a digest of the library's names, owners, modes, times and contents."""
-    described = "find . -mindepth 1 -printf '%p %y %U %G %m %T@\\n' | sort"
+def fingerprint(host: Host) -> set[str]:
+    """Return lines with the library's names, owners, modes, times and contents. The times are in
+    seconds, because a backup may add a nanosecond to that of an open file."""
+    described = "find . -mindepth 1 -printf '%p %y %U %G %m %Ts\\n' | sort"
     contents = "find . -type f | sort | xargs md5sum"
     text = host.run(f"cd {DATA}; {described}; {contents}", timeout_s=WAIT_S)
-    return hashlib.sha256(text.encode()).hexdigest()
+    return set(text.splitlines())
 
 
 @contextmanager
