@@ -171,10 +171,11 @@ def _copy_licences(conda, taken, tree):
         if taken.isdisjoint(package["files"]):
             continue
         texts = f"share/licences/{package['name']}"
-        if package["license"] == "blessing":  # SQLite is in the public domain, and has no text.
-            texts = "-"
-        else:
-            shutil.copytree(Path(package["extracted_package_dir"], "info/licenses"), tree / texts)
+        source = Path(package["extracted_package_dir"], "info/licenses")
+        if source.exists():
+            shutil.copytree(source, tree / texts)
+        else:  # SQLite is in the public domain, and GCC's licence is among the common ones.
+            texts = "share/licences/common-licenses" if "GPL" in package["license"] else "-"
         yield package["name"], package["version"], "conda-forge", package["license"], texts
 
 
