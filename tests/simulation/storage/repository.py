@@ -43,10 +43,10 @@ class Repository:
         return layout.points(layout.parse(json.dumps([*self.snapshots.values()]).encode()))
 
     def drafts(self) -> set[str]:
-        """Return the snapshots that a later one of their run has replaced. No restore reads them,
-        and the next run may remove them."""
-        tags = (tag for snapshot in self.snapshots.values() for tag in snapshot["tags"])
-        return {tag.removeprefix("draft=") for tag in tags if tag.startswith("draft=")}
+        """Return the snapshots that are no part of a backup, because their run is under way or has
+        replaced them. No restore reads them, and a run may remove them."""
+        parts = {part.id for point in self.points() for part in point.parts}
+        return self.snapshots.keys() - parts
 
     def add(self, args: Sequence[str], at: float) -> str:
         tags = [t for a in args if a.startswith("--tag=") for t in a.partition("=")[2].split(",")]
