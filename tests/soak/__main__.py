@@ -5,6 +5,7 @@ Run it as root. The exit code is 1 if a seed fails. See edgek/docs/dev/soak.md.
 
 import argparse
 import itertools
+import multiprocessing
 import signal
 import sys
 import tempfile
@@ -29,7 +30,7 @@ def main() -> int:
     plan = Plan(0, args.steps, args.replay, args.shape, args.release, args.installed, args.strict)
     plans = (replace(plan, seed=seed) for seed in args.seeds)
     running, passed = set(), []
-    with ProcessPoolExecutor(args.jobs) as pool:
+    with ProcessPoolExecutor(args.jobs, multiprocessing.get_context("fork")) as pool:
         while len(passed) < len(args.seeds):
             # No seed waits in the pool's queue, where it would still start after Ctrl-C.
             for each in itertools.islice(plans, args.jobs - len(running)):
