@@ -12,6 +12,7 @@ import os
 import stat
 from pathlib import PurePosixPath
 
+from edgek.storage.files import masking
 from edgek.storage.files.lookup import located, parts_of, requested
 from edgek.storage.files.owners import check_changeable, chown_tree, host_ids, located_on_host
 from edgek.storage.files.receiving import Receiver
@@ -153,5 +154,9 @@ def _chown(records: Records, job: Record, request: Record) -> None:
 VERBS = {"ls": _ls, "du": _du, "download": _download, "upload": _upload, "rm": _rm, "chown": _chown}
 
 
+def _hide_copies(job: Record) -> None:
+    masking.hide_copies([job["root"]] if "root" in job else job["hostPaths"])
+
+
 def main() -> None:
-    serve(VERBS)
+    serve(VERBS, _hide_copies)

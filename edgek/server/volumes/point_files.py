@@ -48,6 +48,7 @@ from edgek.status.reports import project_reports as reports
 from edgek.storage.operations import lookup, other_points, point_files
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.point_files import unquoted
+from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.util import progress
 from edgek.util.tasks.nursery import tasks
 
@@ -222,6 +223,9 @@ async def _reading(
     gate = (await node_volumes(context)).damage
     async with files as root:
         damaged = await gate.check(root, "that point", replaces=True, within=path)
+        if damaged:
+            names = listed(shortened(damaged))
+            progress.warn(f"these are damaged in the point, and are left out: {names}")
         yield point_files.command(verb, root, path, left_out=damaged)
     if verb == "read":
         gate.forget(within=path)

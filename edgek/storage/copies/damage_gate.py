@@ -87,7 +87,7 @@ class DamageGate:
             with progress.step("Checking the copy"):
                 found = await self._copies.workers.query(f"check {what}", job)
             if replaces and found["topmost"] is None:
-                raise Damaged(where, found, "it is too damaged to replace live files; use another")
+                raise Damaged(where, found, "too much of it is damaged; use another copy")
             return found
 
         with progress.step("Checking the copy"):

@@ -92,12 +92,16 @@ class Records:
             yield data
 
 
-def serve(verbs: Mapping[str, Callable[[Records, Record, Record], None]]) -> None:
+def serve(
+    verbs: Mapping[str, Callable[[Records, Record, Record], None]],
+    prepare: Callable[[Record], None] = lambda _job: None,
+) -> None:
     """Carry out the job's verb, and end the answer with "done" or "error"."""
     job = json.loads(sys.argv[1])
     records = Records(sys.stdin.buffer, sys.stdout.buffer)
     try:
         with naming(job.get("root", "")):
+            prepare(job)
             verbs[job["verb"]](records, job, records.receive())
         records.send("done")
     except Refused as refused:

@@ -68,6 +68,7 @@ def test_a_running_service_is_not_stopped_until_the_printed_command_is_run(plan)
     files, go_on = re.findall(r"edgek project restore .*", refusal.hint)
     assert "--file db: --to" in files
     assert "run: edgek rollout retry deployment/web -n shop" in run(go_on).output
+    assert plan["asked"].pop("id")
     assert plan["asked"] == {"discard": "true", "files": "true"}
 
 

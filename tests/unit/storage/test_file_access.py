@@ -23,6 +23,7 @@ from edgek.storage.programs import python_module
 from edgek.storage.trees import by_descriptor
 from edgek.storage.trees.by_descriptor import opened, walk
 from edgek.storage.trees.errors import Refused
+from tests.support import privileges
 
 
 def packed(path):
@@ -211,3 +212,27 @@ def test_a_walk_does_not_follow_a_deep_directory_out_of_its_tree(places, monkeyp
         (source / "down/down/down").rename(outside / "moved")
         with pytest.raises(OSError, match="was moved meanwhile"):
             list(walked)
+
+
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
+def test_no_verb_reaches_the_copies_at_the_top_of_a_folder(tmp_path):
+    replica = tmp_path / ".edgek-snapshots/replicas/rows"
+    replica.parent.mkdir(parents=True)
+    replica.write_text("another project's")
+    (tmp_path / "link").symlink_to(".edgek-snapshots/replicas")
+    (tmp_path / "own").write_text("the volume's own")
+
+    def ask(verb, path, **more):
+        job = json.dumps({"verb": verb, "root": str(tmp_path), "provisioned": True})
+        request = json.dumps({"op": "request", "path": path, **more}) + "\n"
+        argv = [*python_module(file_access.__name__), job]
+        return subprocess.run(argv, input=request.encode(), capture_output=True, check=True).stdout
+
+    assert b"the volume's own" in ask("download", ".")
+    for path in (".", "link/rows", ".edgek-snapshots/replicas/rows"):
+        assert b"another project's" not in ask("download", path)
+    assert b"replicas" not in ask("ls", ".edgek-snapshots")
+    assert b'"error"' in ask("rm", ".edgek-snapshots", recursive=True)
+    ask("chown", ".", owner=[7, 7])
+    assert (tmp_path / "own").stat().st_uid == 7
+    assert (replica.read_text(), replica.stat().st_uid) == ("another project's", 0)

@@ -247,8 +247,10 @@ def _old_folders(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[answers.O
             is_unused = not folders.why_fixed(old, snapshot)
             if node and is_unused and not (report and report.problem):
                 grant = Folders(node.status.grants).holding(Path(old.data_path()))
-                is_free = grant and not _is_used(grant.path, old.node(), snapshot)
-                unneeded = str(grant.path) if grant and is_free else ""
+                is_needed = grant and (
+                    grant.has_replicas or _is_used(grant.path, old.node(), snapshot)
+                )
+                unneeded = str(grant.path) if grant and not is_needed else ""
                 yield {"node": old.node(), "path": old.data_path(), "grant": unneeded}
 
 
