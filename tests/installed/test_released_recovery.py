@@ -270,7 +270,7 @@ def test_the_undone_image_stays_off_the_data_after_the_last_upgrade(site, commit
     for project in HOMES:
         home = site.home(project)
         compose(home, project, "down")
-        compose(home, project, "up -d")
+        compose(home, project, "up --no-retry -d")
         home.run(f"edgek wait --for=condition=Available deploy/app -n {project} --timeout=120s")
         assert images(home, project) == {FIRST}
     releases.assert_nothing_is_above(LEVEL_MIN, site.attic)

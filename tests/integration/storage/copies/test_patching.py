@@ -16,6 +16,7 @@ from random import Random
 import pytest
 
 from edgek.storage.copies.workers import worker_command
+from edgek.storage.layout import on_disk
 from edgek.storage.worker import listing, wire
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support import privileges
@@ -225,6 +226,7 @@ def test_a_power_cut_in_the_middle_of_a_patch(replica, tmp_path, synced):
         job = {"directory": str(place), "name": NAME, "target": f"{place}/pvc", "record": {}}
         subprocess.run(worker_command("activate", **job, keep=False, in_use=False), check=True)
         assert tree(place / "pvc") == before
+        shutil.rmtree(place / on_disk.REMOVING)  # as the agent does, after the service's start
         assert (place / "pvc/big").stat().st_nlink == 1
     with mounted(tmp_path / "resumed.img") as place:
         renewed(replica := Replica(replica.source, place))
