@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.installed.harness.host import PATIENCE_S, Host
-from tests.installed.harness.reader import on_a_terminal, try_on_a_terminal
+from tests.installed.harness.reader import TIMEOUT_S, on_a_terminal, try_on_a_terminal
 from tests.installed.harness.readme_project import (
     DATA,
     KIT,
@@ -114,7 +114,7 @@ def test_the_project_goes_on_from_its_replica_and_moves_back(cellar, boot):
     back = "edgek project move --back cellar"
     until(lambda: back in cellar.attempt("edgek status").stdout, "status names it", PATIENCE_S)
     assert page(cellar) != NOTES, "the old data is served"
-    moved = try_on_a_terminal(cellar, Step("", f"sudo {back}"))
+    moved = try_on_a_terminal(cellar, Step("", f"sudo {back}"), TIMEOUT_S)
     assert moved.returncode == 0
     assert "host revoke" not in moved.stdout, "the grant on attic holds the replica"
     assert_has_the_notes(cellar, f"{NOTES}Buy bread.\n")

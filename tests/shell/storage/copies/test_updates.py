@@ -448,6 +448,8 @@ async def test_a_restore_is_a_loss_if_another_workload_may_have_written(
 ):
     async with opened("Deployment") as site:
         monkeypatch.setattr(podstate, "is_ready", lambda _: False)
+        # The pod's condition does change, which on a slow machine would count as having been ready.
+        monkeypatch.setattr(probation, "_was_ready", lambda _: False)
         if has_neighbour:
             volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
             site.apply(pod_document("other", volumes=volumes, terminationGracePeriodSeconds=1))
