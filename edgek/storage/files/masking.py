@@ -5,12 +5,14 @@ They may be those of other projects, so no command on a volume's files may read 
 
 from __future__ import annotations
 
+import ctypes
 import os
-import subprocess
 from collections.abc import Iterable
 
 from edgek.storage.trees.errors import Refused
-from edgek.storage.worker.listing import SNAPSHOTS
+from edgek.storage.trees.reserved import SNAPSHOTS
+
+_MS_RDONLY, _MS_REC, _MS_SLAVE = 0x1, 0x4000, 0x80000  # See mount(2).
 
 
 def hide_copies(tops: Iterable[str]) -> None:
@@ -20,13 +22,13 @@ def hide_copies(tops: Iterable[str]) -> None:
     if not hidden:
         return
     os.unshare(os.CLONE_NEWNS)
-    _mount("--make-rslave", "/")
+    _mount("/", _MS_REC | _MS_SLAVE)
     for path in hidden:
-        _mount("--types=tmpfs", "--options=ro,mode=755", "tmpfs", path)
+        _mount(path, _MS_RDONLY)
 
 
-def _mount(*arguments: str) -> None:
-    argv = ["mount", "--no-mtab", *arguments]
-    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    if done.returncode:
-        raise Refused(f"cannot hide {SNAPSHOTS}: {done.stderr.decode(errors='replace').strip()}")
+def _mount(path: str, flags: int) -> None:
+    """Mount a tmpfs, or with a flag of propagation change only that."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.mount(b"tmpfs", os.fsencode(path), b"tmpfs", ctypes.c_ulong(flags), b"mode=755"):
+        raise Refused(f"cannot hide {SNAPSHOTS}: {os.strerror(ctypes.get_errno())}")

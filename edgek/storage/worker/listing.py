@@ -23,11 +23,11 @@ from typing import IO, NamedTuple
 from edgek.storage.trees import by_descriptor, by_path, limit
 from edgek.storage.trees.by_path import is_gone as is_gone
 from edgek.storage.trees.errors import shortened
+from edgek.storage.trees.reserved import SNAPSHOTS as SNAPSHOTS
 from edgek.storage.worker.wire import Failed
 from edgek.storage.worker.writers import Writers
 
 ROOT = b"data"  # the first part of every path
-SNAPSHOTS = ".edgek-snapshots"  # At the top of a folder that is a whole disk, it has the copies.
 HEAD = struct.Struct(">HIIIQqqQ??Q")
 _SECOND_NS = 10**9
 _TICK_NS = _SECOND_NS // 20
