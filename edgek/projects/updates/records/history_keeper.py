@@ -55,7 +55,11 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
             wait_s = left_s
             continue
         version = versions.version_of(workload, update.good)
-        entries[workload.key] = evolve(version, records=_records(workload, update))
+        records = _records(workload, update)
+        stored = entries.get(workload.key)
+        if stored and _decoded(stored.records) == _decoded(records):
+            records = stored.records
+        entries[workload.key] = evolve(version, records=records)
     spec = evolve(own.spec, workloads=tuple(entry for _, entry in sorted(entries.items())))
     writes += edit(own, evolve(own, spec=spec), expected=True)
     writes += restored_by_hand.forget_if_outdated(own, snapshot)
@@ -104,3 +108,9 @@ def _records(workload: Workload, update: Update) -> dict[str, str]:
     if update.state == PASSED or is_early:
         return {}
     return {update_record.PREFIX: update.text(), digests.PREFIX: digests.record_of(workload).text()}
+
+
+def _decoded(records: Mapping[str, str]) -> tuple[Update | None, digests.Digests]:
+    """Return what the records say. Releases write the same record as different texts, so a
+    comparison of texts would rewrite it after an upgrade."""
+    return update_record.merged(records), digests.merged(records)

@@ -8,11 +8,12 @@ import pytest
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import digests
 from edgek.api.stored.project_record import ADOPTION
 from edgek.api.stored.restarts import CONFIG_HASH
-from edgek.api.stored.update_record import update_of
+from edgek.api.stored.update_record import ROLLED_BACK, merged, update_of
 from edgek.cluster.store.api import Apply, Create
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.updates import history
@@ -286,3 +287,35 @@ def test_only_the_images_that_docker_ran_start_on_a_filled_claim_without_a_point
     applied = [namespace, *as_writes(service("web"))]
     site.commit(*on_apply.writes(applied, site.snapshot, CONFIG, by_hand=True))
     assert bool(history.started(history.of("default", site.snapshot))) == is_adopted
+
+
+def without_empty_additions(text):
+    """Return a record as 2026.12.6 wrote it, which left out its later fields if they were empty."""
+    doc = json.loads(text)
+    for part, name in ((doc, "stand_ins"), (doc.get("group", {}), "withdrawn")):
+        if name in part:
+            assert not part.pop(name)
+    return json.dumps(doc, separators=(",", ":"))
+
+
+def test_a_record_in_the_text_of_a_release_is_written_again_only_when_it_changes():
+    site = VersionedProject()
+    site.up(service("web", 2, "b"))
+
+    def records():
+        return history.of("default", site.snapshot).spec.workloads[-1].records
+
+    def as_released(doc):
+        entry = doc["spec"]["workloads"][-1]
+        entry["records"] = {k: without_empty_additions(v) for k, v in entry["records"].items()}
+
+    todays = records()
+    site.edit(ProjectHistory, "history", as_released)
+    released = records()
+    assert [released[key] != text for key, text in todays.items()] == [True, True]
+    site.log.clear()
+    site.boot()
+    site.work()
+    assert (site.log, records()) == ([], released)
+    site.fail()
+    assert merged(records()).state == ROLLED_BACK
