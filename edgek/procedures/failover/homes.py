@@ -1,8 +1,8 @@
 """Gives each project that fails over its folder on the surviving host, at the path that it had.
 
 A project starts in its folder, which gets only the files and grants that the plan showed. If the
-folder has another path there, or old data that must be copied to the trash, the project first
-starts on its replica, and is then moved. Without a folder, its data stays in ordinary volumes.
+folder has another path there, or its disk is short of room, the project first starts on its
+replica, and is then moved. Without a folder, its data stays in ordinary volumes.
 
 The agent fills the folders by itself if `edgek protect --replicas` has prepared them.
 """
@@ -84,8 +84,7 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
         size = 0 if only_renames else item.get("sizeBytes", math.inf)
         # Small files take more room than their sizes, and the services would wait if it ran out.
         fits = size <= root.found["freeBytes"] / 2 - needed_bytes
-        returns = any(claim["returns"] for claim in item["claims"])  # A move saves the old files.
-        is_first = fills_folders or (fits and root.path == record.folder and not returns)
+        is_first = fills_folders or (fits and root.path == record.folder)
         needed_bytes += size if is_first else 0
         homes[item["project"]] = Home(
             targets[node], root, is_first=is_first, only_renames=only_renames

@@ -85,6 +85,19 @@ class FolderRestore:
             await self._ledger.note(_copy_name(folder), "")
             await self._copy(folder)
 
+    async def check_stale(self, stale: PersistentVolume, source: str) -> None:
+        """Raise EdgekError unless a stale folder can be saved, and get the files of `source`."""
+        if reason := folders.why_fixed(stale, self._context.snapshot):
+            raise Conflict(reason)
+        path = stale.path()
+        used = stale if stale.metadata.uid in self._volumes.state.static else None
+        await self._check_disk(stale, path, used)
+        scope = await self._scope(stale, path, [stale.only()], source, is_rewind=False)
+        await self._check_files(stale, path, scope, source, replaces=used is not None)
+        await self._check_none_open(path, scope)
+        if used and _is_intact(used) and await self._exists(used):
+            await self._require_room(used)
+
     async def prepare_move(self, volume: PersistentVolume, has_arrived: bool) -> None:
         """Check the folder that a project's move will fill, for a successor that is not stored yet.
         Once the first copy `has_arrived`, also do all that can be done while the pods run."""
@@ -326,11 +339,11 @@ class FolderRestore:
         source = str(await self._volumes.ensure(volume))
         plan = await self._plan(volume, volume.metadata.annotations[pv.INTO_FOLDER], source, used)
         await self._check_plan(volume, plan, used)
-        await self._check_none_open(plan)
+        await self._check_none_open(plan.path, plan.scope)
         if plan.scope.parts and not folder_restore.has_begun(volume):
             await self._begin(volume, plan)
             if plan.saved:  # Its copy for the trash has taken time.
-                await self._check_none_open(plan)
+                await self._check_none_open(plan.path, plan.scope)
         await self._write_files(volume, plan, former)
 
     async def _plan(
@@ -370,16 +383,17 @@ class FolderRestore:
             volume, plan.path, plan.scope, plan.source, replaces=replaces, unsaved=unsaved
         )
 
-    async def _check_none_open(self, plan: _Plan) -> None:
+    async def _check_none_open(self, path: str, scope: Scope) -> None:
         """Raise Unavailable if a program could go on writing to a file that has been replaced."""
-        inspection = await self._volumes.disks.inspect(self._volumes.reach(plan.path))
+        inspection = await self._volumes.disks.inspect(self._volumes.reach(path))
         if inspection.mount.is_remote:  # There, every file may look open.
             return
-        job = jobs.OPEN_FILES(folder=plan.folder, parts=plan.scope.parts, spared=plan.scope.spared)
-        found = await self._workers.query(f"look for open files in {plan.path}", job)
+        folder = await self._volumes.as_pods_see(path)
+        job = jobs.OPEN_FILES(folder=folder, parts=scope.parts, spared=scope.spared)
+        found = await self._workers.query(f"look for open files in {path}", job)
         if names := listed(found):
             raise Unavailable(
-                f"a program has files in {plan.path} open for writing: {names}",
+                f"a program has files in {path} open for writing: {names}",
                 hint="close them or move them out of the folder, and edgek goes on",
             )
 
@@ -588,14 +602,18 @@ class FolderRestore:
     async def _copy(self, folder: PersistentVolume) -> bool:
         """Make or renew the local copy of the folder that will go to the trash. Return whether no
         file changed meanwhile."""
-        volumes = self._volumes
         me = self._context.config.node_name
         name = _copy_name(folder)
         if all(copy.name != name for copy in await self._copies.list()):
-            data = Path(await volumes.data_of(folder))
-            what = "keep the folder's present files"
-            await room.require(volumes, volumes.directory_for(folder), data, what)
+            await self._require_room(folder)
         return (await self._copies.send(folder, me, name, pause=nullcontext)).atomic
+
+    async def _require_room(self, folder: PersistentVolume) -> None:
+        """Raise NoRoom unless the disk of the trash can take a copy of the folder."""
+        volumes = self._volumes
+        data = Path(await volumes.data_of(folder))
+        what = "keep the folder's present files"
+        await room.require(volumes, volumes.directory_for(folder), data, what)
 
     async def _exists(self, folder: PersistentVolume) -> bool:
         """Return whether the folder's directory, or its one file, exists on the disk."""

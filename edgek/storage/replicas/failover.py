@@ -4,7 +4,8 @@ That commit comes before the copies are put in place, and also marks a person's 
 after a crash, the order is either carried out again or finished by the volumes' own records.
 
 A copy that lies in its folder's grant stays in that directory. The project then goes into its
-folders without a person's preparation, if all of them are free.
+folders without a person's preparation, if all of them are free. If a stale folder could not be
+saved and replaced, the project starts in ordinary volumes instead of waiting for it.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from edgek.api.stored import failovers
 from edgek.api.stored.failovers import Order
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
-from edgek.controllers.claims import replica_checks, replicas
+from edgek.controllers.claims import folders, replica_checks, replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import promotion, switch
 from edgek.controllers.storage.replica_points import ClaimCopy
@@ -218,11 +219,13 @@ class Failovers:
         it carries out, if any. Controllers edit the same claims, so it may take several tries.
         """
         was_due = False
+        is_wanted = found.fills_folders or bool(done and done.has_home)
+        fills = is_wanted and await self._can_replace_stale(found)
 
         def plan() -> list[Write]:
             nonlocal was_due
             was_due = is_due()
-            return self._switch_writes(project, lost, found, done) if was_due else []
+            return self._switch_writes(project, lost, found, done, fills=fills) if was_due else []
 
         await commit(self._context, plan)
         if not was_due:
@@ -235,10 +238,30 @@ class Failovers:
             self._context.emit(part.replica, type_, "Promoted", message)
         return True
 
+    async def _can_replace_stale(self, found: Found) -> bool:
+        """Return whether each stale folder into which a replica must be copied can take it."""
+        snapshot = self._context.snapshot
+        for part in found.parts:
+            claim = replicas.claim_of(part.replica, snapshot)
+            if claim is None or self._is_renamed(claim, found.homes):
+                continue
+            for stale in folders.stale(claim, snapshot):
+                if (stale.node(), stale.data_path()) != (self._me, claim.folder()):
+                    continue
+                source = await self._volumes.copies.path(replicas.copy_name(part.replica, snapshot))
+                try:
+                    await self._volumes.folder_restore.check_stale(stale, str(source))
+                except EdgekError as error:
+                    log.warning(
+                        "replicas.folder_not_filled path=%s error=%s", claim.folder(), error
+                    )
+                    return False
+        return True
+
     def _switch_writes(
-        self, project: str, lost: str, found: Found, done: Order | None
+        self, project: str, lost: str, found: Found, done: Order | None, *, fills: bool
     ) -> list[Write]:
-        """Return the writes of the switch. Raises Conflict."""
+        """Return the writes of the switch, which `fills` the folders or not. Raises Conflict."""
         snapshot = self._context.snapshot
         now = time.time()
         ahead = EPOCHS_AHEAD if done else 0
@@ -247,7 +270,7 @@ class Failovers:
             for part in found.parts
         ]
         writes = list[Write]()
-        if found.fills_folders or (done and done.has_home):
+        if fills:
             successors, writes = _into_folders(project, successors, snapshot)
         claims = filter(None, (replicas.claim_of(part.replica, snapshot) for part in found.parts))
         since = found.taken_at

@@ -4,7 +4,7 @@ import pytest
 
 from tests.simulation.running import long, name_of
 from tests.simulation.seeds import drawn_steps, seeds
-from tests.simulation.updates import failovers, trials
+from tests.simulation.updates import failovers, stale_folders, trials
 from tests.simulation.updates.failovers import FENCED, THREE, TWO
 
 
@@ -14,10 +14,12 @@ from tests.simulation.updates.failovers import FENCED, THREE, TWO
         (TWO, failovers.one_cause),
         (TWO, failovers.dead_spare),
         (TWO, failovers.during_an_update),
+        (TWO, stale_folders.copied_once),
         (FENCED, failovers.by_itself),
         (FENCED, failovers.damaged_replica),
         long(TWO, failovers.into_its_folders),
         long(TWO, failovers.there_and_back),
+        long(TWO, stale_folders.without_room_in_the_trash),
         long(TWO, failovers.all_move_back),
         long(TWO, failovers.alone_after_a_boot),
         long(TWO, failovers.only_cut_off),
@@ -49,3 +51,12 @@ def test_a_failover_survives_an_accident_at_any_step(site, accident, trial):
     assert failovers.run(0, site, lambda world: counts.append(trial(world))) == ""
     for step in drawn_steps(counts[0], 5):
         assert failovers.run(0, site, trial, accident, step) == "", step
+
+
+@pytest.mark.long
+def test_a_failover_into_stale_folders_survives_a_power_cut_at_any_step():
+    trial = stale_folders.copied_once
+    counts = []
+    assert failovers.run(0, TWO, lambda world: counts.append(trial(world))) == ""
+    for step in drawn_steps(counts[0], 4):
+        assert failovers.run(0, TWO, trial, trials.power_cut, step) == "", step
