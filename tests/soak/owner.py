@@ -69,6 +69,7 @@ class Owner:
 
     # The project
     home: str = "node1"
+    is_in_volumes: bool = False  # The data has left the project's folder for ordinary volumes.
     source: str = "apply"
     tag: str = "v1"
     setting: int = 0
@@ -206,6 +207,10 @@ class Owner:
 
     def data_node(self) -> str:
         return min(self.promise.nodes)
+
+    def uses_folder(self) -> bool:
+        """Return whether the live data is in the project's folder on its home."""
+        return self.data_node() == self.home and not self.is_in_volumes
 
     def spare_node(self) -> str:
         return next(node for node in NODES if node != self.data_node())

@@ -34,7 +34,7 @@ def _can_update(owner: Owner) -> bool:
 
 
 def is_at_home(owner: Owner) -> bool:
-    return _uses_compose(owner) and owner.data_node() == owner.home
+    return _uses_compose(owner) and owner.uses_folder()
 
 
 def command(owner: Owner, arguments: str) -> str:

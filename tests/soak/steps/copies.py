@@ -82,6 +82,7 @@ def move_home(owner: Owner) -> None:
 def move(owner: Owner, node: str) -> None:
     if owner.should(f"volume move {' '.join(owner.claims())} {node} --timeout 4m").ok:
         owner.promise.nodes = {node}
+        owner.is_in_volumes = node != owner.home
         owner.note("data replaced")
         owner.note("moved")
 

@@ -32,6 +32,7 @@ def _fail_over(owner: Owner, node: str) -> None:
         owner.judge([Violation(5, "not-recovered", f"the command has ended with {project}")])
     owner.copy_taken = min(owner.copy_taken, seconds(project["takenAt"]))
     owner.promise.nodes = {owner.terminal.node}
+    owner.is_in_volumes = not project.get("home")
     if owner.update:
         owner.promise.versions.add(owner.update.old)
     if project.get("home") and owner.source != "folder":

@@ -26,7 +26,7 @@ def _edits_file(owner: Owner) -> bool:
 
 
 def _is_at_home(owner: Owner) -> bool:
-    return _edits_file(owner) and owner.data_node() == owner.home
+    return _edits_file(owner) and owner.uses_folder()
 
 
 def _has_replica(owner: Owner) -> bool:

@@ -24,7 +24,7 @@ def settle_in(owner: Owner) -> None:
 
 
 def _can_rename(owner: Owner) -> bool:
-    return owner.can_be_rehomed() and owner.data_node() == owner.home and not owner.on_release
+    return owner.can_be_rehomed() and owner.uses_folder() and not owner.on_release
 
 
 @step(8, _can_rename, ("by-edgek", "by-hand"), can_be_struck=False)
@@ -55,6 +55,7 @@ def _make_home(owner: Owner, node: str) -> None:
             owner.terminal.node = owner.home
             return
     owner.home = node
+    owner.is_in_volumes = False
     owner.promise.nodes = {node}
     owner.note("data replaced")
     owner.note("moved")

@@ -101,6 +101,7 @@ def _recover(owner: Owner) -> bool:
         owner.must(f"volume recover {claim} --from {copy['id']} --force")
         owner.copy_taken = min(owner.copy_taken, seconds(copy["time"]))
     owner.promise.nodes = {owner.terminal.node}
+    owner.is_in_volumes = True  # Even on the home, a recovery never writes into a stale folder.
     owner.note("data replaced")
     owner.note("moved")
     expect_answer(owner, "the application does not run on the replica")

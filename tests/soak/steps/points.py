@@ -66,7 +66,7 @@ def restore_point(owner: Owner, way: str) -> None:
 
 
 def _can_lose_folder(owner: Owner) -> bool:
-    is_at_home = owner.is_well() and owner.data_node() == owner.home
+    is_at_home = owner.is_well() and owner.uses_folder()
     return is_at_home and knows_data(owner) and bool(_usable(owner))
 
 

@@ -16,7 +16,7 @@ KIT = f"{DATA}/kit.txt"
 
 
 def _is_possible(owner: Owner) -> bool:
-    is_at_home = owner.can_be_rehomed() and owner.data_node() == owner.home
+    is_at_home = owner.can_be_rehomed() and owner.uses_folder()
     return isinstance(owner.hosts, InstalledHosts) and is_at_home and owner.runs()
 
 
@@ -44,7 +44,7 @@ def add_replacement(owner: Owner, dead: str) -> None:
 
 
 def _has_kit(owner: Owner) -> bool:
-    return stores.may_restore(owner) and owner.can_be_rehomed() and owner.data_node() == owner.home
+    return stores.may_restore(owner) and owner.can_be_rehomed() and owner.uses_folder()
 
 
 @step(3, _has_kit, ("bare", "disk"), can_be_struck=False)

@@ -11,7 +11,7 @@ from tests.soak.hosts.usage import Usage
 from tests.soak.observations import Answer, Data, File, Promise, Span, Start, Write, upload_of
 from tests.soak.owner import Owner, RuleBrokenError
 from tests.soak.shortening import shorten
-from tests.soak.steps import STEPS, points
+from tests.soak.steps import STEPS, copies, machines, points
 from tests.soak.terminal import Done
 
 ANSWER = Answer("node1", version=2, setting=0)
@@ -178,6 +178,30 @@ def test_old_hosts_are_spared_only_until_their_upgrade(owner, on_release, stays,
     owner.on_release = on_release
     owner.stays_on_release = stays
     assert STEPS["update-twice"].when(owner) == is_taken
+
+
+@pytest.mark.parametrize("name", ["retry-after-down", "copy-folders", "restore-removed-folder"])
+def test_the_folder_is_left_alone_while_recovered_data_is_elsewhere_on_its_host(
+    owner, name, monkeypatch
+):
+    replica = {"id": "replica-1", "time": "2026-11-25T03:00:00Z"}
+    monkeypatch.setattr(copies, "newest_copy", lambda *_: replica)
+    monkeypatch.setattr(machines, "await_advice", Mock())
+    owner.laptop = Mock(starts=[], images=Mock(kinds={1: "good"}))
+    owner.terminal = MagicMock(run=Mock(return_value=Done(True, "", "")))
+    owner.tag_of = {1: "v1"}
+    owner.points = [Mock(node=owner.home)]
+
+    def is_possible_after(*steps):
+        for step in steps:
+            step(owner)
+        owner.events.clear()
+        assert owner.data_node() == owner.home
+        return STEPS[name].when(owner)
+
+    assert is_possible_after()
+    assert not is_possible_after(copies.move_away, machines.fail_over)
+    assert is_possible_after(copies.move_away, copies.move_home)
 
 
 @pytest.mark.parametrize(
