@@ -35,6 +35,7 @@ class KnownCopy:
     point: str = ""  # the id of the project's backup of which it is a part
     foreign: bool = False  # This cluster was not restored from that one, so the data is not its.
     standing: Standing = "Good"  # in its project's history, if the caller has looked there
+    damage: str = ""  # what a check has found in a restore point; a person may accept that
     # Only a point has the following flaws, and only if they matter to the caller.
     incidental: bool = False  # Another project's restore started it, so it may have the mistake.
     missing_claims: int = 0
@@ -68,6 +69,7 @@ def ranked[T](items: Iterable[T], as_copy: Callable[[T], KnownCopy]) -> list[T]:
             not copy.is_usable(),
             copy.incidental,
             copy.missing_claims,
+            bool(copy.damage),
             copy.mixed,
             -copy.epoch,
             copy.kind != BOUND,
@@ -80,8 +82,8 @@ def ranked[T](items: Iterable[T], as_copy: Callable[[T], KnownCopy]) -> list[T]:
 
 
 def newest[T](items: Iterable[T], as_copy: Callable[[T], KnownCopy]) -> T:
-    """Return the item that would be best if none were in doubt, unreadable or incomplete. If that
-    is not the best one, the choice between the two is a person's."""
+    """Return the item that would be best if none were in doubt, unreadable, incomplete or damaged.
+    If that is not the best one, the choice between the two is a person's."""
 
     def flawless(item: T) -> KnownCopy:
         copy = as_copy(item)
@@ -90,6 +92,7 @@ def newest[T](items: Iterable[T], as_copy: Callable[[T], KnownCopy]) -> T:
             standing="TakenBack" if copy.standing == "TakenBack" else "Good",
             reachable=True,
             problem="",
+            damage="",
             incidental=False,
             missing_claims=0,
             mixed=False,
@@ -138,6 +141,7 @@ def from_answer(item: answers.Copy) -> KnownCopy:
         cluster=item["cluster"],
         foreign=item["foreign"],
         standing=item.get("standing", "Good"),
+        damage=item.get("damage", ""),
     )
 
 

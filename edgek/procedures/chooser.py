@@ -43,10 +43,10 @@ def newest[C: PointSummary](points: Iterable[C]) -> C:
 
 
 def for_one_file[C: PointSummary](points: Iterable[C]) -> list[C]:
-    """Return the good points in the order in which they are searched for a file. A partial point
-    may have that file, and the search itself tells whether a point can be read."""
+    """Return the good points in the order in which they are searched for a file. A partial or
+    damaged point may have that file, and the search itself tells whether a point can be read."""
     good = filter(is_good, points)
-    return ranked(good, lambda point: evolve(_as_copy(point), problem="", missing_claims=0))
+    return ranked(good, lambda it: evolve(_as_copy(it), problem="", missing_claims=0, damage=""))
 
 
 def _as_copy(point: PointSummary, *, is_lost: bool = False) -> KnownCopy:
@@ -59,6 +59,7 @@ def _as_copy(point: PointSummary, *, is_lost: bool = False) -> KnownCopy:
         time=time_of(point),
         epoch=0,
         problem=point["problem"],
+        damage=point.get("damage", ""),
         foreign=point["foreign"],
         standing=point.get("standing", "Good"),
         incidental=bool(point.get("startedByRestoreOf")) and not is_lost,

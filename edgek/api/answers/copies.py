@@ -30,6 +30,7 @@ class Copy(TypedDict):
     cluster: str
     foreign: bool
     standing: NotRequired[Standing]  # added once the claim's other copies are known
+    damage: NotRequired[str]  # likewise: the files that a check has found damaged in its point
     atomic: NotRequired[bool]  # Only a snapshot that was recovered has this key and the next.
     skipped: NotRequired[str]
 

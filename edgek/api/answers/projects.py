@@ -66,6 +66,7 @@ class PointSummary(TypedDict):
     foreign: bool  # Another cluster has taken it.
     partial: bool
     problem: str  # why it cannot be restored now, or ""
+    damage: NotRequired[str]  # only in a local point that a check has found damaged: where and how
     startedByRestoreOf: NotRequired[list[str]]  # only in a backup that other projects caused
     standing: NotRequired[Standing]  # added once the project's other points are known
 

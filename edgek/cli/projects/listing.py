@@ -142,6 +142,7 @@ def _point_lines(answer: History) -> Iterator[str]:
         yield from points.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
+    yield from _damage_lines(project, answer["items"])
     yield from _standing_lines(every)
     for point in answer["items"]:
         if "copyOf" in point:
@@ -199,12 +200,21 @@ def _summary(point: Point) -> tuple[str, ...]:
 
 def _standing(point: Point) -> str:
     text = points.STANDINGS.get(point.get("standing", ""))
-    return text.label if text else "-"
+    labels = (text.label if text else "", "damaged" if "damage" in point else "")
+    return ", ".join(filter(None, labels)) or "-"
+
+
+def _damage_lines(project: str, local: Sequence[Point]) -> Iterator[str]:
+    for point in local:
+        if "damage" in point:
+            yield f"{point['name']} is damaged {point['damage']}."
+            yield f"  To take a whole point, run: edgek project snapshot {project}"
+            yield f"  To give this up, run: edgek project delete-point {project} {point['name']}"
 
 
 def _standing_lines(every: Sequence[Point]) -> Iterator[str]:
-    for label, meaning in points.STANDINGS.values():
-        if label in map(_standing, every):
+    for standing, (label, meaning) in points.STANDINGS.items():
+        if any(point.get("standing") == standing for point in every):
             yield f"A point is {label} if {meaning}."
 
 

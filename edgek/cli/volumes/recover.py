@@ -168,6 +168,8 @@ def _table(items: list[ListedCopy]) -> str:
         host = f" on {item['node']}" if item["node"] and item["reachable"] else ""
         notes += f"{item['id']}{host}: {escaped(why)}\n" if why else ""
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
+        if files := item.get("damage"):
+            notes += f"{item['id']} is damaged: {escaped(files)}.\n"
         if standing := STANDINGS.get(item.get("standing", "")):
             notes += f"{item['id']} is marked as {standing.label}, because {standing.meaning}.\n"
         for span in () if why else item["lostWrites"]:

@@ -21,16 +21,24 @@ _EFFECT = "No damaged file replaces a live one. Where there is none, it may be w
 
 
 def asking[T](
-    client: Client, console: Console, request: Callable[[], T], *, dry_run: bool = False
+    client: Client,
+    console: Console,
+    request: Callable[[], T],
+    *,
+    point: Sequence[str] = (),
+    dry_run: bool = False,
 ) -> T:
-    """Make a request, and repeat it after each damage that is accepted. Raises Failure."""
+    """Make a request, and repeat it after each damage that is accepted. Raises Failure.
+
+    `point` has the names of the project and the point that --at has chosen. The printed command
+    states them instead, since --at passes over the point once its damage is known."""
     while True:
         try:
             return request()
         except Failure as failure:
             if "damage" not in failure.facts:
                 raise
-            accept(client, console, failure.message, failure.facts, dry_run=dry_run)
+            accept(client, console, failure.message, failure.facts, point=point, dry_run=dry_run)
 
 
 def accept(
@@ -42,6 +50,7 @@ def accept(
     others: Sequence[Choice] = (),
     *,
     stating: Sequence[str] = (),
+    point: Sequence[str] = (),
     dry_run: bool,
 ) -> bool:
     """Decide about the damage that a refusal names, and tell its node if it is accepted. Return
@@ -53,7 +62,8 @@ def accept(
     accepted = caller.current.accepted_damage()
     if dry_run or name not in accepted:
         added = () if name in accepted else (FLAG, name)
-        command = caller.current.again(*stating, *added, without=["--dry-run"])
+        replaced = (caller.ARGUMENTS, "--at", "--namespace") if point else ()
+        command = caller.current.again(*point, *stating, *added, without=["--dry-run", *replaced])
         go_on = Choice("1", "go on with this damaged copy", command)
         question = Question([f"{problem}.", effect], [go_on, *others])
         if decide(console, question, yes=caller.current.has_yes(), dry_run=dry_run) is not go_on:

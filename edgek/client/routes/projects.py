@@ -121,7 +121,13 @@ def plan_restore(
 
 
 def require_whole(
-    client: Client, plan: answers.RewindPlan, console: Console, *, discard: bool, request_id: str
+    client: Client,
+    plan: answers.RewindPlan,
+    console: Console,
+    *,
+    discard: bool,
+    request_id: str,
+    is_by_time: bool,
 ) -> None:
     """Raise Undecided in a dry run if the restore would ask about a damaged copy."""
     query: dict[str, str | bool] = {
@@ -131,7 +137,8 @@ def require_whole(
         "id": request_id,
     }
     ask = partial(call, client, "POST", plan["project"], "restore", discard=discard, **query)
-    damage.asking(client, console, ask, dry_run=True)
+    chosen = (plan["project"], plan["point"]["name"]) if is_by_time else ()
+    damage.asking(client, console, ask, point=chosen, dry_run=True)
 
 
 def begin_restore(
@@ -141,6 +148,7 @@ def begin_restore(
     *,
     discard: bool = False,
     is_confirmed: bool = False,
+    is_by_time: bool = False,
     path: str = "",
     files: bool = False,
     request_id: str = "",
@@ -165,7 +173,8 @@ def begin_restore(
         query["takenAt"] = point["takenAt"]
     try:
         ask = partial(call, client, "POST", project, "restore", **query)
-        answer = damage.asking(client, console, ask)
+        chosen = (project, point["name"]) if is_by_time else ()
+        answer = damage.asking(client, console, ask, point=chosen)
     except KeyboardInterrupt:
         hint = "run the command again; it goes on with what was fetched"
         raise Failure("interrupted", hint, code=INTERRUPTED) from None

@@ -50,6 +50,8 @@ def _flaw(point: Point) -> str:
         return STANDINGS[point["standing"]].meaning
     if not point["problem"] and point.get("startedByRestoreOf"):
         return "the restore of another project started it, so it may have the same mistake"
+    if not point["problem"] and "damage" in point:
+        return f"it is damaged {point['damage']}"
     return point["problem"] or f"it lacks {lacked(point) or 'some data'}"
 
 

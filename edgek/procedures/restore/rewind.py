@@ -124,6 +124,7 @@ def rehearse(client: Client, plan: PlannedRewind, console: Console) -> None:
             console,
             discard=plan.options.discards,
             request_id=plan.options.request_id,
+            is_by_time=plan.options.at is not None,
         )
 
 
@@ -141,6 +142,7 @@ def _begin(client: Client, plan: PlannedRewind, console: Console) -> RewindPlan:
         console,
         discard=discard,
         is_confirmed=not options.yes,
+        is_by_time=options.at is not None,
         files=True,
         request_id=options.request_id,
     )

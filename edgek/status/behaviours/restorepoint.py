@@ -1,4 +1,4 @@
-"""How RestorePoints and ProjectHistories are shown, and the verdict on a project's open request."""
+"""How RestorePoints and ProjectHistories are shown, with the verdicts on damage and requests."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePo
 from edgek.api.remedies.steps import remedy_of
 from edgek.api.stored.point_requests import open_requests
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Verdict, at_rest
+from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Explanation, Verdict, at_rest
 from edgek.projects.updates import history
+from edgek.projects.updates.points import damage
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader, created
 from edgek.status.printers.describe_pods import Page, times_of
@@ -50,6 +51,20 @@ def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Verdi
         return Verdict(UNSETTLED, reason, since_s, remedy=state.wait.steps)
     detail = f": {state.wait.awaited}" if state and state.wait.awaited else ""
     return Verdict(SETTLING, f"{work} is under way{detail}", since_s)
+
+
+def _point_state(point: RestorePoint, snapshot: Snapshot, now: float) -> Verdict:
+    """A point is Unsettled from a check that finds damage until one finds it whole."""
+    found = damage.summary(point, snapshot)
+    if not found:
+        return at_rest(point, snapshot, now)
+    _, project, name = point.key
+    on_hosts = damage.summary(point, snapshot, "host")
+    told = Explanation(
+        f"The restore point {name} of {project} is damaged {on_hosts}",
+        "A restore uses it only if you choose it",
+    )
+    return Verdict(UNSETTLED, f"it is damaged {found}", remedy=damage.steps(point), told=told)
 
 
 def _why_point(point: RestorePoint, _snapshot: Snapshot, _now: float) -> Iterator[str]:
@@ -103,6 +118,7 @@ _IMAGES = Column("Images", _images_cell)
 RESTORE_POINT = Behaviour(
     kind=RestorePoint,
     columns=(NAME, Column("Reason", at("spec", "reason")), _IMAGES, AGE),
+    settled=_point_state,
     describe=_describe_point,
     why=_why_point,
 )

@@ -46,7 +46,7 @@ from edgek.projects.start_report import Stage
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, group_waits, project_attempts
 from edgek.projects.updates.attempts.group_waits import Wait
-from edgek.projects.updates.points import new_points, restore_plan, timeline
+from edgek.projects.updates.points import damage, new_points, restore_plan, timeline
 from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
@@ -253,7 +253,7 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> answers.Point:
     sub_folders = [f"{claim.name}/{path}" for claim in spec.claims for path in claim.left_out]
     lacks = [*spec.lacks, *sub_folders]
     namespace = point.key.namespace
-    return {
+    item: answers.Point = {
         "name": point.key.name,
         "store": LOCAL,
         "foreign": spec.reason == FROM_OTHER_CLUSTER,
@@ -272,6 +272,9 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> answers.Point:
         "lacksAsInFile": [wording.place_name(namespace, name, snapshot) for name in lacks],
         "problem": restore_plan.of(point, snapshot).refusal,
     }
+    if found := damage.summary(point, snapshot):
+        item["damage"] = found
+    return item
 
 
 def _is_partial(point: RestorePoint, snapshot: Snapshot) -> bool:

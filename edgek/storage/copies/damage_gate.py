@@ -21,6 +21,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context
+from edgek.storage.copies import point_damage
 from edgek.storage.copies.checks import damage_summary
 from edgek.storage.copies.findings import Checked, Findings
 from edgek.storage.copies.node import NodeCopies
@@ -81,11 +82,15 @@ class DamageGate:
             return list(passed[key])
         now = trio.current_time()
         place = str(data.parents[1] if data.name == "data" else data.with_name(f".{data.name}"))
-        where = f"{what} on node {self._context.config.node_name}"
+        me = self._context.config.node_name
+        where = f"{what} on node {me}"
 
         async def compare(job: jobs.Call[Answer]) -> Answer:
             with progress.step("Checking the copy"):
                 found = await self._copies.workers.query(f"check {what}", job)
+            files = damage_summary(found) if found["count"] else ""
+            copy = Path(place).name
+            await point_damage.record(self._context, me, copy, files, is_partial=within != ".")
             if replaces and found["topmost"] is None:
                 raise Damaged(where, found, "too much of it is damaged; use another copy")
             return found
@@ -108,7 +113,7 @@ class DamageGate:
             claim = self._claim(refusal)
             raise Damaged(where, found, advice.past_damage(command)).with_facts(
                 damage=refusal.token,
-                node=self._context.config.node_name,
+                node=me,
                 namespace=claim.namespace,
                 claim=claim.name,
             )

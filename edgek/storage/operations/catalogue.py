@@ -31,6 +31,7 @@ from edgek.api.kinds.persistentvolume import (
     PersistentVolume,
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.cache import claims, hosts
@@ -43,7 +44,7 @@ from edgek.controllers.storage import (
 )
 from edgek.controllers.storage.volume import is_abandoned
 from edgek.errors import Unavailable
-from edgek.projects.updates.points import timeline
+from edgek.projects.updates.points import damage, timeline
 from edgek.storage.copies.interface import Copy
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
@@ -107,7 +108,7 @@ async def listing(
     copies = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
     standings = _standings(key, copies, snapshot, now)
     copies = [evolve(copy, standing=standings.get(copy, "Good")) for copy in copies]
-    copies = known_copies.best_first(copies)
+    copies = known_copies.best_first([_with_damage(copy, claim, snapshot) for copy in copies])
     return {
         "namespace": key.namespace,
         "claim": key.name,
@@ -127,6 +128,14 @@ def _standings(
     taken = [c for c in copies if c.kind in (SNAPSHOT, REPLICA, BACKUP) and c.time]
     entries = [timeline.TimelineEntry(copy.kind, int(copy.time or 0), {}) for copy in taken]
     return dict(zip(taken, timeline.standings(key.namespace, entries, snapshot, now), strict=True))
+
+
+def _with_damage(copy: KnownCopy, claim: PersistentVolumeClaim, snapshot: Snapshot) -> KnownCopy:
+    """Return the copy with the damage that its restore point records, if it is part of one."""
+    point = snapshot.get(RestorePoint, claim.key.namespace, copy.name)
+    if point is None or copy.kind != SNAPSHOT:
+        return copy
+    return evolve(copy, damage=damage.files_of(point, claim.metadata.uid or ""))
 
 
 async def _await_deletions(context: Context, key: ObjectKey) -> None:
@@ -154,6 +163,7 @@ def _listed(
     return {
         **described(copy),
         "standing": copy.standing,
+        "damage": copy.damage,
         "losesSince": _wire_time(since),
         "lostWrites": [
             {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}

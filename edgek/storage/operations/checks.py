@@ -17,6 +17,7 @@ from edgek.controllers.claims import replica_checks, replicas
 from edgek.errors import EdgekError, NotFound
 from edgek.projects import wording
 from edgek.status.explain.volumes.replica_checks import findings
+from edgek.storage.copies import point_damage
 from edgek.storage.copies.interface import copy_name
 from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -104,6 +105,7 @@ class _SnapshotChecks:
             damage = "it is missing, or its disk is"
         if snapshot.is_deleted(ObjectKey(RestorePoint.KIND, project, name)):
             return None  # Its files are about to be removed.
+        await point_damage.record(self._context, self._context.config.node_name, key, damage)
         is_compared = contents is not None and not contents["without_digest"]
         if is_compared and not damage:
             self._checked = key

@@ -16,6 +16,8 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import project_record
 from edgek.cluster.cache import claims
+from edgek.controllers.runtime.writes import with_annotations
+from edgek.projects.updates.points.damage import DAMAGED
 from tests.simulation.cluster.agent import Machine
 from tests.simulation.cluster.pods import Container
 from tests.simulation.commands.world import CommandWorld
@@ -148,6 +150,8 @@ class Project:
 
 
 def _without_status(obj: Object) -> dict:
-    doc = unstructure(obj)
+    """What a check has found in a restore point counts as its status, as it is a replica's."""
+    findings = [key for key in obj.metadata.annotations if key.startswith(DAMAGED)]
+    doc = unstructure(with_annotations(obj, dict.fromkeys(findings)))
     metadata = {key: doc["metadata"].get(key) for key in _KEPT_METADATA}
     return {**doc, "metadata": metadata, "status": None}

@@ -87,6 +87,47 @@ def test_a_flag_accepts_only_the_damage_that_it_names_and_only_once(site):
     site.refuses(printed, NAMED)
 
 
+def test_a_refused_point_is_shown_on_every_host_with_steps_that_end_that(site):
+    damage(site, site.point)
+    site.refuses(f"edgek project restore shop {site.point} --yes", NAMED)
+    site.run(f"edgek project restore shop {site.point} --file {FILES}:{drive.CONTENT} --dry-run")
+
+    status = " ".join(site.attempt("edgek status", on="n3").output.split())
+    history = site.run("edgek project history shop", on="n3")
+
+    assert f"The restore point {site.point} of shop is damaged" in status
+    assert f"in the volume db on host n1: '{drive.CONTENT}' has another size" in status
+    assert re.search(rf"^{site.point} .* damaged$", history, re.M)
+    assert f"{site.point} is damaged in the volume db on node n1: '{drive.CONTENT}'" in history
+    steps = re.findall(r"run: (edgek project (?:snapshot|delete-point) .*)", history)
+    assert len(steps) == 2
+    for step in steps:
+        assert step in status
+        site.run(step, answer=lambda: "y")
+    assert "damaged" not in site.attempt("edgek status").output
+    assert "damaged" not in site.run("edgek project history shop")
+
+
+def test_a_known_damaged_point_is_passed_over_but_not_by_its_printed_command(site):
+    site.shop.write()
+    site.run("edgek project snapshot shop")
+    (newest,) = set(site.shop.names("RestorePoint")) - {site.point}
+    damage(site, newest)
+    items = site.read("edgek project history shop")["items"]
+    command = f"edgek project restore shop --at {items[-1]['takenAt']}"
+    printed = re.search(r"damaged copy:\n +(.*)", site.attempt(f"{command} --yes").failure)[1]
+
+    plan = site.run(f"{command} --dry-run")
+    copies = site.read("edgek volume recover db -n shop")["items"]
+
+    assert re.search(rf"{newest} of .* is passed over: it is damaged in the volume db", plan)
+    names = [copy["name"] for copy in copies]
+    assert names.index(site.point) < names.index(newest)
+    assert f"is damaged: '{drive.CONTENT}'" in site.run("edgek volume recover db -n shop")
+    assert newest in printed
+    assert f"were not restored: '{drive.CONTENT}'" in site.run(printed)
+
+
 def test_a_damaged_snapshot_is_cloned_only_for_a_person(site):
     command = "edgek volume clone db copy --snapshot monday -n shop"
     damage(site, "monday")
@@ -120,13 +161,28 @@ def test_a_project_is_restored_without_its_damaged_files(site, store):
     assert not later & shop.data(FILES)
 
 
+@pytest.mark.parametrize("host", ["n1", "n3"])
+def test_a_restore_in_place_warns_of_the_files_that_it_leaves_out(site, host):
+    command = f"edgek project restore shop {site.point} --file db:/"
+    assert "left out" not in site.attempt(command, on=host, answer=lambda: "y").notes
+    damage(site, site.point)
+
+    result = site.attempt(command, on=host, answer=lambda: "y")
+
+    assert not result.failure
+    assert f"damaged in the point, and are left out: '{drive.CONTENT}'" in result.notes
+
+
 def test_a_folder_is_put_back_without_its_damaged_file(site):
     damage(site, site.point)
     command = f"edgek project restore shop {site.point} --file db:/ --to {drive.FOLDERS}/out"
     refuses_without_a_person(site, command)
 
-    site.run(command, answer=lambda: "y")
+    result = site.attempt(command, answer=lambda: "y")
 
+    assert not result.failure
+    warning = f"Warning: these are damaged in the point, and are left out: '{drive.CONTENT}'\n"
+    assert result.notes.count(warning) == 1
     assert site.shop.folder("n1", f"{drive.FOLDERS}/out").is_dir()
     assert not list(site.shop.folder("n1", f"{drive.FOLDERS}/out").rglob(drive.CONTENT))
     site.refuses(command, NAMED)

@@ -164,9 +164,24 @@ def test_a_damaged_restore_point_is_named_and_its_steps_end_the_finding(site):
 
     assert f"shop: the folder ./files is damaged in the restore point {site.point}" in result.output
     assert re.search(r"^shop +1 finding .*\nshop-two +whole ", result.output, re.M)
+    assert f"The restore point {site.point} of shop is damaged" in status(site)
     site.run(step(result.output, "to take a whole one"))
     site.run(step(result.output, "to give up the damaged one"), answer=lambda: "y")
+    assert "damaged" not in status(site)
     site.run(CHECK)
+
+
+def test_a_restore_point_is_shown_as_damaged_until_a_check_finds_it_whole(site):
+    file = stored(site, f"snapshot-{site.shop.claim(FILES).metadata.uid}-{site.point}")
+    aside = file.rename(Path(site.world.directory, "aside"))
+    site.attempt(CHECK)
+    assert "in the folder ./files on host n1: 'writes'" in status(site)
+    aside.rename(file)
+
+    site.run(CHECK, on="n2")
+
+    assert "damaged" not in status(site)
+    assert "damaged" not in site.run("edgek project history shop")
 
 
 def test_what_is_on_a_host_that_is_off_is_never_shown_as_whole(site):

@@ -26,7 +26,7 @@ from edgek.cluster.cache.update_marks import Taken
 from edgek.controllers.settled import named
 from edgek.controllers.storage import losses
 from edgek.projects.updates.attempts import coverage, groups
-from edgek.projects.updates.points import point_requests, timeline
+from edgek.projects.updates.points import damage, point_requests, timeline
 from edgek.projects.updates.points.new_points import taken_at
 
 NEWEST_KEPT = 10  # unless a policy has keepSnapshots
@@ -38,7 +38,7 @@ def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     """Return the restore points that may be removed when disk space is short, oldest first.
 
     The point before the last change of version stays. If that change was undone, so does the point
-    before the last one that was not."""
+    before the last one that was not. A damaged point does not displace the newest whole one."""
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
     before_updates = [point for point in points if point.spec.next_images]
     newest = (*points[-1:], *before_updates[-1:], *timeline.not_taken_back(namespace, snapshot)[:1])
@@ -46,6 +46,8 @@ def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     needed = {point.key.name for point in (*newest, before_change) if point}
     needed |= point_requests.points_in_use(namespace, snapshot)
     needed |= _newest_complete(namespace, points, snapshot)
+    undamaged = [point for point in points if not damage.parts(point, snapshot)]
+    needed |= _newest_complete(namespace, undamaged, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, namespace):
         needed |= {loss.point for loss in losses.of(claim)}
     return [point for point in points if _is_automatic(point) and point.key.name not in needed]

@@ -23,7 +23,7 @@ from edgek.controllers.storage import losses
 from edgek.errors import NoRoom
 from edgek.host.mounts.folders import Folders
 from edgek.projects.updates.history import with_undone
-from edgek.projects.updates.points import point_requests, retention
+from edgek.projects.updates.points import damage, point_requests, retention
 from edgek.storage.copies.interface import copy_name
 from edgek.storage.copies.workers import Workers
 from edgek.storage.layout.on_disk import COPIES
@@ -216,6 +216,15 @@ async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed
         await trio.sleep(2 * monitor.CHECK_S)
         assert await site.kept() == every - gone
         assert {point.key.name for point in site.snapshot.list(kinds.RestorePoint)} == every - gone
+
+
+async def test_a_damaged_point_does_not_displace_the_last_whole_one(site, history, autojump_clock):
+    for name in ("older", "whole", "newest"):
+        await site.add_point(name, reason=kinds.BEFORE_RESTORE)
+    assert [it.key.name for it in retention.removable("default", site.snapshot)][-1] == "whole"
+    newest = site.snapshot.get(kinds.RestorePoint, "default", "newest")
+    await site.commit(*damage.record(newest, site.rig.volume().claim_uid(), "'a' is missing"))
+    assert [it.key.name for it in retention.removable("default", site.snapshot)] == ["older"]
 
 
 async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(

@@ -14,7 +14,7 @@ export const useDataLists = (name) => [...["restorepoints", "projecthistories", 
   `${NATIVE}/backupschedules`].map((path) => useList(path));
 
 function Point({ point, onRestore }) {
-  const { name, takenAt, store = "local", nodes, sizeBytes, lacks, problem } = point;
+  const { name, takenAt, store = "local", nodes, sizeBytes, lacks, problem, damage } = point;
   const facts = [name, versions(point.versions), nodes.join(", "), sizeBytes !== null && bytes(sizeBytes)];
   return html`<li class=${store} aria-label=${name}>
     <time datetime=${takenAt}>${new Date(takenAt).toLocaleTimeString()}</time>
@@ -22,6 +22,7 @@ function Point({ point, onRestore }) {
       <div class="muted">${harmless(facts.filter(Boolean).join(" · "))}</div>
       ${[lacks.length > 0 && `It lacks ${lacks.join(", ")}.`, ...cautionsOf(point)].filter(Boolean).map((text) => html`
         <div><span class="mark warn" /><${Prose} text=${text} /></div>`)}
+      ${damage && html`<div><span class="mark bad" />${harmless(`It is damaged ${damage}.`)}</div>`}
       ${problem && html`<div><span class="mark bad" />It cannot be restored now: <${Prose} text=${problem} />.</div>`}</div>
     ${onRestore && !problem && html`<button aria-haspopup="dialog" onClick=${onRestore}>Restore</button>`}
   </li>`;

@@ -35,7 +35,7 @@ What you may have intended is no fault. That covers a workload that is scaled to
 autoscaler, a Service without pods to which nothing routes, and an Ingress of another controller.
 
 The following kinds have no checks of their own. If one is missing or stands in the way, the object
-that needs it says so. `edgek project history` says whether a RestorePoint is usable.
+that needs it says so.
 
 """
 # The kinds without a case, and why they need none.
@@ -48,7 +48,6 @@ NO_CASE = {
     "Member": "It only holds a host's keys and addresses. See its Node.",
     "PriorityClass": "It only names a number. A pod that lacks it says so.",
     "ReferenceGrant": "It only allows references. A route or Gateway that lacks it says so.",
-    "RestorePoint": "It is whole once it exists. `edgek project history` says if it is unusable.",
     "Role": "It grants nothing by itself. See its bindings.",
     "RuntimeClass": "It only names a handler. A pod that lacks either says so.",
     "ServiceAccount": "It only names an identity. A pod that lacks it says so.",
