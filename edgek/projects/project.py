@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import Pod
@@ -48,6 +49,12 @@ class Project:
             return [pod for job in jobs for pod in self.pods(job)]
         selector = workload.selector()
         return list(self.snapshot.list(Pod, self.name, selector)) if selector else []
+
+    def lacks_ready_pods(self, workload: Workload) -> bool:
+        """Return whether fewer of a workload's pods are ready or completed than it asks for."""
+        pods = filter(podstate.is_active, self.pods(workload))
+        serving = [pod for pod in pods if podstate.is_ready(pod) or podstate.is_completed(pod)]
+        return len(serving) < workload.desired()
 
     def places(self) -> list[WorkloadPlace]:
         """Return the places where the project keeps data, also those that no workload uses."""

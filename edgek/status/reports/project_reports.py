@@ -460,9 +460,7 @@ def unready(project: Project, now: float) -> Iterator[answers.Unready]:
     for workload in updatable(project.snapshot, project.name):
         judge = behaviour_of(KINDS.of(type(workload))).settled or at_rest
         verdict = judge(as_run(workload), project.snapshot, now)
-        pods = filter(podstate.is_active, project.pods(workload))
-        serving = [pod for pod in pods if podstate.is_ready(pod) or podstate.is_completed(pod)]
-        if len(serving) < workload.desired():
+        if project.lacks_ready_pods(workload):
             service = wording.service_of(workload, project.snapshot)
             reason = "its pods are starting" if verdict.state == SETTLED else verdict.reason
             if service and verdict.state != UNSETTLED:

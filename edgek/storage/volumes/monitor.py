@@ -318,7 +318,7 @@ class Monitor:
         # The trash comes first, because on a full disk nothing else can be written.
         if await volumes.bin.expire(inspection):
             self._start(self._remove_expired, path)
-        elif self._context.snapshot.has(RestorePoint) and is_short:
+        elif is_short and any(map(self._context.snapshot.has, (RestorePoint, ProjectHistory))):
             self._start(volumes.room.relieve, path)
         for volume in inside:
             name = volume.metadata.name

@@ -144,13 +144,14 @@ class PointRoom:
 
     async def free_for_rollback(self, volumes: Sequence[PersistentVolume]) -> None:
         """Remove older snapshots to make room for the rollback of an update without a point."""
-        if self._removable():
+        if self._removable() or self.leftovers.has_postponed():
             needs = [await self._need_of_whole_copy(volume) for volume in volumes]
             await self._free([evolve(need, size=0) for need in needs])
 
     async def relieve(self, directory: str) -> None:
         """Remove old points and snapshots from the directory's disk while it is short of space."""
         snapshot = self._context.snapshot
+        await self.leftovers.sweep(needs_room=True)
         while old := [it for it in self._removable() if snapshot.has(RestorePoint, it.namespace)]:
             disk = await self._volumes.disks.inspect(directory)
             if not short_of(Room(disk.size, disk.free), was_short=False):
@@ -194,7 +195,7 @@ class PointRoom:
         if not await room.shortages(self._volumes, needs):
             return
         await self._discard_unfinished(volumes)
-        await self.leftovers.sweep()
+        await self.leftovers.sweep(needs_room=True)
         remaining = await self._remaining(needs, self._removable())
         if not remaining:
             remaining = await self._free(needs)
@@ -207,7 +208,7 @@ class PointRoom:
         """Return the shortages that would remain after removing these snapshots."""
         names = {name for old in expendable for name in old.copy_names()}
         remaining = []
-        for shortage in await room.shortages(self._volumes, needs):
+        for shortage in await self._lasting_shortages(needs):
             paths = await self._copies_on(shortage.device)
             going = [path for path in paths if path.name in names]
             staying = [path for path in paths if path.name not in names]
@@ -216,11 +217,17 @@ class PointRoom:
                 remaining.append(shortage)
         return remaining
 
+    async def _lasting_shortages(self, needs: Sequence[Need]) -> list[Shortage]:
+        """Return the shortages, after giving up the snapshots whose removal was postponed."""
+        if self.leftovers.has_postponed() and await room.shortages(self._volumes, needs):
+            await self.leftovers.sweep(needs_room=True)
+        return await room.shortages(self._volumes, needs)
+
     # --- giving way ----------------------------------------------------------------------------
 
     async def _free(self, needs: Sequence[Need]) -> list[Shortage]:
         """Remove old snapshots until the needs are met. Return the shortages that remain."""
-        while shortages := await room.shortages(self._volumes, needs):
+        while shortages := await self._lasting_shortages(needs):
             if not await self._remove_oldest(self._removable(), shortages[0].device):
                 break
         return shortages

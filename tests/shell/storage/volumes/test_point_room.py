@@ -10,6 +10,7 @@ import pytest
 import trio
 import yaml
 
+from edgek.api.apps import Deployment
 from edgek.api.core import Namespace
 from edgek.api.kinds import restorepoint as kinds
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX
@@ -29,10 +30,10 @@ from edgek.storage.copies.workers import Workers
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.local import room
 from edgek.storage.local.disks import Disks
-from edgek.storage.volumes import monitor
+from edgek.storage.volumes import monitor, point_leftovers
 from edgek.util.classes import evolve
 from tests.support.benches.rollbackkit import rollback_policy
-from tests.support.pods.podman_rig import NODE
+from tests.support.pods.podman_rig import NODE, pod_document
 
 UNIT = 64 << 10
 
@@ -237,6 +238,57 @@ async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(
     away.rename(site.rig.directory)
     await trio.sleep(2 * monitor.CHECK_S)
     assert await site.kept() == {"without-a-point"}
+
+
+async def delete_point_while_starting(site, units=0):
+    """Delete a point, as the end of a restore does, while a service has no pod yet."""
+    await site.add_point("surplus", units)
+    await site.add_point("older")
+    await site.add_point("newest")
+    labels = {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": pod_document("web")["spec"]}
+    service = {
+        "apiVersion": Deployment.API_VERSION,
+        "kind": Deployment.KIND,
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {"replicas": 1, "selector": {"matchLabels": labels}, "template": template},
+    }
+    await site.commit(
+        Create(ObjectKey(Deployment.KIND, "default", "web"), service),
+        Delete(ObjectKey("RestorePoint", "default", "surplus")),
+    )
+    await trio.sleep(3 * monitor.CHECK_S)
+    assert await site.kept() == {"surplus", "older", "newest"}
+
+
+async def test_a_deleted_points_files_stay_until_the_service_is_ready(
+    site, history, autojump_clock
+):
+    await delete_point_while_starting(site)
+    pod = pod_document("web")
+    pod["metadata"]["labels"] = {"app": "web"}
+    site.rig.create(pod)
+    await trio.sleep(2 * monitor.CHECK_S)
+    assert await site.kept() == {"older", "newest"}
+
+
+async def test_a_service_that_never_starts_does_not_keep_them(site, history, autojump_clock):
+    await delete_point_while_starting(site)
+    await trio.sleep(point_leftovers.START_S)
+    assert await site.kept() == {"older", "newest"}
+
+
+async def test_they_give_way_first_if_the_disk_fills(site, history, autojump_clock):
+    await delete_point_while_starting(site, 30)
+    write(site.top / "other.bin", 47)
+    await trio.sleep(2 * monitor.CHECK_S)
+    assert await site.kept() == {"older", "newest"}
+
+
+async def test_they_give_way_to_an_update(site, history, autojump_clock):
+    await delete_point_while_starting(site, 30)
+    await site.update()
+    assert await site.kept() == {"older", "newest"}
 
 
 async def test_an_attempt_that_ends_without_a_point_leaves_no_snapshot(
