@@ -188,7 +188,7 @@ class PointWork:
         """Exclude the folders that were removed from the snapshot. Raises Unavailable."""
         for claim, volume in self._volumes.items():
             must_return = claim in self._group.rewound
-            if await self._local.folder_restore.is_removed(volume, must_return=must_return):
+            if await self._local.folder_restore.checks.is_removed(volume, must_return=must_return):
                 del self._present[claim]
 
     async def _rewind(self) -> None:

@@ -23,7 +23,8 @@ from edgek.storage.commits import commit
 from edgek.storage.context import Context
 from edgek.storage.copies.damage_gate import DamageGate
 from edgek.storage.copies.findings import Compared, Findings
-from edgek.storage.copies.folder_restore import FolderRestore, advising_grant
+from edgek.storage.copies.folder_checks import advising_grant
+from edgek.storage.copies.folder_restore import FolderRestore
 from edgek.storage.copies.holding import Holds
 from edgek.storage.copies.interface import Estimate, Located, Progress, copy_name
 from edgek.storage.copies.ledger import Ledger
@@ -62,7 +63,7 @@ class Rewinds:
         self, volume: PersistentVolume, name: str, left_out: Sequence[str], findings: Findings
     ) -> Survey:
         """Say what a rewind would cost and change. Raises EdgekError if it is impossible."""
-        await self._folders.writable_disk(volume)
+        await self._folders.checks.writable_disk(volume)
         damaged = await self.damaged_paths(volume, name, left_out, findings)
         return await self._survey(volume, name, [*left_out, *damaged], findings)
 
@@ -80,7 +81,7 @@ class Rewinds:
 
         async def check_contents() -> None:
             with suppress(EdgekError):  # The gate explains damage, and `survey` any other failure.
-                await self._folders.writable_disk(volume)
+                await self._folders.checks.writable_disk(volume)
                 await self._survey(volume, name, left_out, findings)
 
         target = (await self._find(volume, name))[name]
@@ -105,7 +106,7 @@ class Rewinds:
             return findings.surveys[key]
         directory = await self._points.directory(volume)
         points = (name, *rewinds.targets_since(volume, volume.epoch()))
-        scope = await self._folders.rewound_scope(volume, directory, points)
+        scope = await self._folders.scopes.rewound_scope(volume, directory, points)
         await self._spared_note(volume, target, scope, findings)
         basis = await self._points.basis(volume)
         present = key._replace(generation=basis.generation if basis else "")
@@ -132,7 +133,7 @@ class Rewinds:
         if key not in findings.spared_notes:
             directory = await self._points.directory(volume)
             source = f"{target.generation}/data"
-            note = await self._folders.spared_note(volume.path(), directory, source, scope)
+            note = await self._folders.scopes.spared_note(volume.path(), directory, source, scope)
             findings.spared_notes[key] = note
         return findings.spared_notes[key]
 
@@ -192,7 +193,7 @@ class Rewinds:
         if plan is None:
             raise Unavailable("the record of its restore is damaged", hint=rewinds.give_up(volume))
         await self._volumes.wait_stopped(volume)
-        disk = await self._folders.writable_disk(volume)
+        disk = await self._folders.checks.writable_disk(volume)
         stored = await self._find(volume, plan.target, plan.saved)
         abandoned = []
         for name in plan.abandoned:
@@ -235,7 +236,9 @@ class Rewinds:
         directory = await self._points.directory(volume)
         saved_epoch = stored[saved].copy.epoch if saved else volume.epoch()
         abandoned = rewinds.targets_since(volume, saved_epoch)
-        scope = await self._folders.rewound_scope(volume, directory, (name, saved, *abandoned))
+        scope = await self._folders.scopes.rewound_scope(
+            volume, directory, (name, saved, *abandoned)
+        )
         notes = [await self._spared_note(volume, target, scope, findings)]
         if target.copy.skipped:
             notes.append(f"The point lacks {target.copy.skipped}.")

@@ -110,7 +110,8 @@ class Replacement:
                     await self.keep_live(volume, spared.get(volume.claim_uid(), ()), new.path())
                 pairs = zip(volumes, successors, strict=True)
                 successors = [
-                    await self._folder_restore.carry_over(volume, new) for volume, new in pairs
+                    await self._folder_restore.scopes.carry_over(volume, new)
+                    for volume, new in pairs
                 ]
             except BaseException:
                 with trio.CancelScope(shield=True), suppress(EdgekError):

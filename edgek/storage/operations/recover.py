@@ -153,7 +153,7 @@ async def _replace(
         planned = recovery.successor(claim, copy, chosen.directory, None, snapshot)
         is_whole = copy.kind not in (SNAPSHOT, BACKUP)
         planned = folders.aimed(planned, claim, snapshot, whole=is_whole)
-        volumes.folder_restore.check_mounts(planned)
+        volumes.folder_restore.checks.check_mounts(planned)
         is_into_folder = INTO_FOLDER in planned.metadata.annotations
     live = next((v for v in before if v.node() == copy.node), None)
     damaged = await _damaged_paths(chosen, volumes, replaces=live is not None)
@@ -166,7 +166,7 @@ async def _replace(
         risk = await _stop_pods(context, key, volumes)
         _refuse_risk(risk, force)
         if new and copy.kind in (SNAPSHOT, BACKUP):
-            new = await volumes.folder_restore.carry_over_if_readable(claim, new)
+            new = await volumes.folder_restore.scopes.carry_over_if_readable(claim, new)
         with trio.CancelScope(shield=True):  # The rename and the commit belong together.
             data = new.path() if new else ""
             if new and chosen.entry:

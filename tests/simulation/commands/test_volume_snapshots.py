@@ -5,7 +5,7 @@ import pytest
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX
 from edgek.cluster.cache import update_marks
 from edgek.errors import Unavailable
-from edgek.storage.copies.folder_restore import FolderRestore
+from edgek.storage.copies.folder_checks import FolderChecks
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
 
@@ -46,7 +46,7 @@ def test_a_folder_that_cannot_take_a_snapshot_is_refused_before_its_pods_stop(si
     async def refuse(*_, **__):
         raise Unavailable("its files cannot be replaced")
 
-    monkeypatch.setattr(FolderRestore, "_check_files", refuse)
+    monkeypatch.setattr(FolderChecks, "check_files", refuse)
 
     command = f"edgek volume recover {FILES} --from {site.point} -n shop -y"
     site.refuses(command, "its files cannot be replaced")

@@ -13,6 +13,7 @@ from edgek.controllers.claims import folders
 from edgek.controllers.storage import folder_restore, recovery
 from edgek.storage.commits import commit
 from edgek.storage.copies.folder_restore import FolderRestore
+from edgek.storage.copies.folder_saving import FolderSaving
 from edgek.storage.layout import on_disk
 from edgek.storage.local import directories
 from edgek.storage.volumes.monitor import Monitor
@@ -59,7 +60,7 @@ BUGS = {
         ("kept", "folder", trials.back_after_a_failover, trials.nothing),
     ),
     "a restore in place keeps nothing of the folder": (
-        ((FolderRestore, "_trash", _nothing_trashed),),
+        ((FolderSaving, "trash", _nothing_trashed),),
         ("last copy", "folder", trials.from_a_snapshot),
     ),
     "a restore in place counts as done after a power cut": (

@@ -126,11 +126,11 @@ async def test_a_folder_whose_disk_is_missing_does_not_pass_for_removed(
         rig.mounts.write_text(ROOT_MOUNT)
         folder.rmdir()
         with pytest.raises(Unavailable, match=f"at {usb}"):
-            await restore.is_removed(rig.volume(), must_return=False)
+            await restore.checks.is_removed(rig.volume(), must_return=False)
         rig.mount(usb)
-        assert await restore.is_removed(rig.volume(), must_return=True)
+        assert await restore.checks.is_removed(rig.volume(), must_return=True)
         folder.mkdir()
-        assert not await restore.is_removed(rig.volume(), must_return=True)
+        assert not await restore.checks.is_removed(rig.volume(), must_return=True)
 
 
 async def test_a_removed_folder_that_edgek_may_not_create_names_the_grant(
@@ -143,9 +143,9 @@ async def test_a_removed_folder_that_edgek_may_not_create_names_the_grant(
         restore = rig.pods.storage.volumes.get().folder_restore
         folder.rmdir()
         monkeypatch.setattr(os, "access", lambda path, _: Path(path) != folder.parent)
-        assert await restore.is_removed(rig.volume(), must_return=False)
+        assert await restore.checks.is_removed(rig.volume(), must_return=False)
         with pytest.raises(Unavailable, match="is missing, and edgek may not create it") as caught:
-            await restore.is_removed(rig.volume(), must_return=True)
+            await restore.checks.is_removed(rig.volume(), must_return=True)
         assert "edgek host folder" in caught.value.hint
 
 

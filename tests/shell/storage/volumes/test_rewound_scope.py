@@ -33,5 +33,5 @@ async def test_it_replaces_what_the_versions_of_both_points_wrote(node, tmp_path
         rig.store.commit_now([point("other", "15"), point("target", "16"), point("saved", "17")])
         await trio.sleep(1)
         restore = rig.pods.storage.volumes.get().folder_restore
-        scope = await restore.rewound_scope(rig.volume(), str(folder), ("target", "saved"))
+        scope = await restore.scopes.rewound_scope(rig.volume(), str(folder), ("target", "saved"))
         assert scope.parts == ["16", "17"]
