@@ -30,7 +30,7 @@ from edgek.projects.recovery import failover, fetched_points, move_plan
 from edgek.projects.recovery.fetched_points import Contents, OtherPoint
 from edgek.storage.commits import commit
 from edgek.storage.offsite import restoring
-from edgek.storage.operations import recover
+from edgek.storage.operations import recovery_choice
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.replicas import require_current
 from edgek.storage.replicas.failover import EPOCHS_AHEAD
@@ -108,7 +108,7 @@ async def run(fetch: Fetch, contents: Contents, home: str) -> None:
     for name, claim in claims.items():
         folder = fetched_points.relocated(claim.folder(), record.folder if record else "", home)
         beside = local.beside(folder) if folder else ""
-        directories[name] = beside or await recover.directory_for(context, claim, local)
+        directories[name] = beside or await recovery_choice.directory_for(context, claim, local)
     await fetch.stage(directories)
     _require_still_lost(fetch.other, lost, snapshot)
     async with AsyncExitStack() as stack:

@@ -18,7 +18,6 @@ from edgek.api.codec import unstructure
 from edgek.api.copies import (
     BACKUP,
     BOUND,
-    EMPTY,
     ORPHAN,
     RELEASED,
     REPLICA,
@@ -37,39 +36,34 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cluster.cache import claims, hosts, update_marks
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims, update_marks
 from edgek.cluster.store.api import Create, Write
 from edgek.controllers.admission import gate
-from edgek.controllers.claims import folders, known_copies, replicas
+from edgek.controllers.claims import folders, known_copies
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import (
-    losses,
-    move,
-    move_checks,
     promotion,
     recovery,
     rewinds,
     switch,
 )
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
-from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import restored_by_hand
 from edgek.storage.commits import commit
 from edgek.storage.layout.records import VOLUME
 from edgek.storage.offsite import reader, restoring
-from edgek.storage.operations import backups, lookup, trash
-from edgek.storage.operations.catalogue import LocalCopy, claim_or_blank, described, local_copies
+from edgek.storage.operations import lookup, trash
+from edgek.storage.operations.catalogue import LocalCopy, claim_or_blank
 from edgek.storage.operations.context import (
     Context,
     admission,
     node_volumes,
 )
+from edgek.storage.operations.recovery_choice import beside_folder, copy_named
+from edgek.storage.operations.recovery_outcome import earlier_gaps, outcome_of
 from edgek.storage.operations.replicas import require_current
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import evolve
-
-SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.
 
 
 async def switch_to_copy(
@@ -79,7 +73,7 @@ async def switch_to_copy(
     await require_current(context.cache, context.config.node_name)
     volumes = await node_volumes(context)
     snapshot = context.cache.snapshot
-    chosen = await _chosen(context, key, name, volumes)
+    chosen = await copy_named(context, key, name, volumes)
     copy = chosen.copy
     exists = lookup.claim_at(context, key) is not None
     if not exists and snapshot.get(Namespace, "", key.namespace) is None:
@@ -87,31 +81,31 @@ async def switch_to_copy(
         raise NotFound(f"the namespace {key.namespace} does not exist", hint=hint)
     if chosen.entry and (not exists or volumes.directories().get(chosen.directory)):
         await trash.restore(context, key, copy.name, chosen.directory)
-        return await _outcome(context, key, copy, (), "")
+        return await outcome_of(context, key, copy, (), "")
     if not exists:
         await _create_claim(context, key, copy.name)
     claim = claim_or_blank(context, key)
     before = claims.volumes_of(claim, snapshot)
     risk = recovery.risk(claim, snapshot)
     if copy.kind == BOUND and len(before) == 1:
-        return {**await _outcome(context, key, copy, (), ""), "changed": False}
+        return {**await outcome_of(context, key, copy, (), ""), "changed": False}
     recovery.check(claim, snapshot)
     replica = recovery.promotable(claim, copy, snapshot)
     task = context.replicas()
     if replica is not None and task is not None:  # It knows of leases and of final copies.
         promoted = await task.promote(replica, force=force)
-        outcome = await _outcome(context, key, copy, before, promoted["risk"])
+        outcome = await outcome_of(context, key, copy, before, promoted["risk"])
         return {**outcome, "final": promoted["final"]}
     _refuse_risk(risk, force)
     outdated = _why_outdated(copy, before)
     if outdated and not force:
         hint = "to go on with that data all the same, repeat this with --force"
         raise Conflict(f"the claim was not recovered: {outdated}", hint=hint)
-    also_lacks = _earlier_gaps(key.namespace, copy, snapshot)
+    also_lacks = earlier_gaps(key.namespace, copy, snapshot)
     risk = await _replace(context, claim, chosen, volumes, force=force) or risk
     others = (v for v in before if v.key.name != copy.name)
     risk = "; ".join(filter(None, (risk, outdated, promotion.removal_warning(others, snapshot))))
-    outcome = await _outcome(context, key, copy, before, risk)
+    outcome = await outcome_of(context, key, copy, before, risk)
     if copy.kind == SNAPSHOT and chosen.record:
         outcome["from"]["atomic"] = chosen.record.atomic
         outcome["from"]["skipped"] = chosen.record.skipped
@@ -123,16 +117,6 @@ def _why_outdated(copy: KnownCopy, bound: Sequence[PersistentVolume]) -> str:
     if copy.kind != REPLICA:
         return ""
     return next(filter(None, (rewinds.why_outdated(volume, copy.epoch) for volume in bound)), "")
-
-
-def _earlier_gaps(project: str, copy: KnownCopy, snapshot: Snapshot) -> list[str]:
-    """Return the earlier spans of time whose writes a snapshot lacks although the present data has
-    them. That happens if it was taken between a restore and the undoing of that restore."""
-    if copy.kind != SNAPSHOT or copy.time is None:
-        return []
-    present = timeline.gaps_at(project, snapshot)
-    gaps = (gap for gap in timeline.gaps_at(project, snapshot, copy.time) if gap not in present)
-    return [losses.span(losses.Gap("", gap.since, gap.until)) for gap in gaps]
 
 
 async def _replace(
@@ -242,7 +226,7 @@ async def _prepare_successor(
     recorded = chosen.entry.volume if chosen.entry else None
     directory = chosen.directory
     if copy.kind == SNAPSHOT:  # It is duplicated, whereas any other copy is renamed.
-        directory = await _beside_folder(context, claim, volumes) or directory
+        directory = await beside_folder(context, claim, volumes) or directory
     new = recovery.successor(claim, copy, directory, recorded, snapshot)
     if copy.kind == SNAPSHOT:
         async with volumes.snapshots.opened(claim.metadata.uid or "", copy.name):
@@ -250,73 +234,6 @@ async def _prepare_successor(
     elif copy.kind == REPLICA:
         await volumes.copies.require_room(chosen.stored, new)
     return new
-
-
-async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolumes) -> LocalCopy:
-    """Return the usable copy that has this short name. Raises NotFound or Conflict."""
-    me = context.config.node_name
-    claim = claim_or_blank(context, key)
-    hint = f"`{known_copies.recover_command(key)}` lists its copies"
-    if name == EMPTY:
-        if not claim.metadata.uid:
-            raise NotFound(f"the claim {key.name} does not exist", hint="apply its manifest again")
-        copy = KnownCopy(kind=name, name=name, node=me, time=None, epoch=0)
-        return LocalCopy(copy, await directory_for(context, claim, volumes))
-    if name.startswith(BACKUP):
-        saved, unread = await backups.of(context, claim)
-        backup = next((each for each in saved if each.is_named(name)), None)
-        if backup is None:
-            raise NotFound("; ".join((f"there is no copy {name}", *unread)), hint=hint)
-        if not claim.metadata.uid:
-            hint = f"apply its manifest and repeat this, or run `{backup.command}`"
-            raise NotFound(f"the claim {key.name} does not exist", hint=hint)
-        directory = await _beside_folder(context, claim, volumes)
-        if not directory:
-            directory = await directory_for(context, claim, volumes)
-        return LocalCopy(evolve(backup.copy, node=me), directory, backup=backup)
-    chosen = next(
-        (f for f in await local_copies(context, key) if recovery.short_name(f.copy) == name), None
-    )
-    if chosen is None:
-        raise NotFound(f"node {me} has no copy {name} of the claim {key.name}", hint=hint)
-    if chosen.copy.problem:
-        raise Conflict(f"the copy {name} is unusable: {chosen.copy.problem}", hint=hint)
-    return chosen
-
-
-async def _beside_folder(
-    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
-) -> str:
-    """Return the directory for snapshots on the disk of the claim's folder on this node. Return ""
-    if there is none or it is unusable, since a dead disk may be the reason for the recovery."""
-    for volume in claims.volumes_of(claim, context.cache.snapshot):
-        is_here = volume.is_folder() and volume.node() == context.config.node_name
-        directory = volumes.beside(volume.path()) if is_here else ""
-        with suppress(Unavailable):
-            if directory and (await volumes.inspect_directory(directory, shared=False)).writable:
-                return directory
-    return ""
-
-
-async def directory_for(
-    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
-) -> str:
-    """Return the class directory for a new volume of the claim on this node. Raises Conflict."""
-    me = context.config.node_name
-    snapshot = context.cache.snapshot
-    of_class = volumes.classes().get(recovery.class_name(claim, snapshot))
-    if of_class is None or of_class.is_shared():
-        raise Conflict(f"the storage class of the claim {claim.key.name} makes no local volumes")
-    directory = volumes.class_directory(of_class)
-    try:
-        await volumes.inspect_directory(directory, shared=False)
-    except Unavailable as error:
-        problem = error.message
-    else:
-        problem = recovery.disk_problem(me, directory, snapshot)
-    if problem:
-        raise Conflict(f"node {me} can take no volume: {problem}", hint="give another --node")
-    return directory
 
 
 async def _create_claim(context: Context, key: ObjectKey, volume_name: str) -> None:
@@ -383,65 +300,3 @@ def _switch(
     volume = lookup.named(snapshot, PersistentVolume, copy.name)
     own = evolve(volume, spec=evolve(volume.spec, claim_ref=claim.reference()))
     return switch.reinstate(own, snapshot, gap)
-
-
-async def _outcome(
-    context: Context, key: ObjectKey, copy: KnownCopy, before: Sequence[PersistentVolume], risk: str
-) -> answers.Recovery:
-    """Describe the recovery for the client, once the data is in place or cannot be written, and
-    after waiting a while for the members to acknowledge the switch."""
-    snapshot = context.cache.snapshot
-    with context.cache.changes((PersistentVolume, PersistentVolumeClaim, Node)) as changes:
-        while any(
-            _is_arriving(v, snapshot)
-            for v in claims.volumes_of(claim_or_blank(context, key), snapshot)
-        ):
-            await changes.wait()
-    has_majority = False
-    with trio.move_on_after(SETTLE_S):
-        while True:
-            claim = claim_or_blank(context, key)
-            peers = snapshot.copies(claim)
-            bound = claims.volumes_of(claim, snapshot)
-            has_majority = hosts.is_majority_with_me(peers.confirmed, snapshot)
-            arriving = any(FROM_COPY in volume.metadata.annotations for volume in bound)
-            if not arriving and (has_majority or not (peers.awaited or peers.unlinked)):
-                break
-            await trio.sleep(POLL_S)
-    name = claim_or_blank(context, key).spec.volume_name
-    stale = folders.stale(claim, snapshot)
-    rewritten = [v for v in before if v.is_folder() and all(v.key != s.key for s in stale)]
-    left = (v for v in before if v.key.name != name and v not in rewritten)
-    kept = [_kept(volume, stale) for volume in left]
-    stalls = (text for text, is_stalled in (move.state(v, snapshot) for v in bound) if is_stalled)
-    beside = move_checks.with_companions(bound, snapshot, anywhere=True)
-    apart_keys = [volume.claim_key() for volume in beside if volume.node() != copy.node]
-    apart = [other.name for other in apart_keys if other]
-    return {
-        "from": described(copy),
-        "volume": name,
-        "kept": kept,
-        "risk": risk,
-        "majority": has_majority,
-        "changed": True,
-        "folder": next((v.data_path() for v in rewritten), ""),
-        "elsewhere": apart,
-        "stalled": next(stalls, ""),
-        "note": folders.placed_note(before[0], snapshot) if before else "",
-    }
-
-
-def _kept(volume: PersistentVolume, stale: Sequence[PersistentVolume]) -> answers.KeptVolume:
-    """Describe a former volume of the claim, with its folder if that is among the `stale` ones."""
-    kept: answers.KeptVolume = {"volume": volume.key.name, "node": volume.node()}
-    if any(each.key == volume.key for each in stale):
-        kept["folder"] = volume.data_path()
-    return kept
-
-
-def _is_arriving(volume: PersistentVolume, snapshot: Snapshot) -> bool:
-    """Return whether a reachable node is putting the volume's data in place without a problem."""
-    if FROM_COPY not in volume.metadata.annotations or replicas.is_lost(volume.node(), snapshot):
-        return False
-    _, is_stalled = move.state(volume, snapshot)
-    return not is_stalled

@@ -546,7 +546,7 @@ async def test_a_folder_that_holds_a_mount_is_refused_before_its_pods_stop(
         rig.mount(inner)
         copy = KnownCopy(kind="snapshot", name="monday", node=NODE, time=1.0, epoch=1)
         chosen = catalogue.LocalCopy(copy, str(rig.directory))
-        monkeypatch.setattr(recover, "_chosen", AsyncMock(return_value=chosen))
+        monkeypatch.setattr(recover, "copy_named", AsyncMock(return_value=chosen))
         before = rig.volume().metadata.annotations
         with pytest.raises(Conflict, match=f"holds the mount {inner}"):
             await recover.switch_to_copy(context(rig), CLAIM, "monday", force=False)
