@@ -2,8 +2,8 @@
 
 `controllers/claims/folders.py` lists the steps. All its state is in the store, and the provisioned
 volume stays until the folder is complete, so it resumes after a power cut. A replica that lies in
-the folder's grant is renamed instead: see `folder_rename.py`. The checks, the choice of files and the
-copy for the trash are in `folder_checks.py`, `folder_scopes.py` and `folder_saving.py`.
+the folder's grant is renamed instead: see `folder_rename.py`. The checks, the choice of files and
+the copy for the trash are in `folder_checks.py`, `folder_scopes.py` and `folder_saving.py`.
 """
 
 from __future__ import annotations
