@@ -118,7 +118,7 @@ class Capture:
         snapshot, gone = self._save(args, view.tally, had_files)
         return snapshot if view.is_intact(instant) and not gone else ""
 
-    def _save(self, args: Sequence[str], tally: Tally, had_files: bool) -> saving.Backup:
+    def _save(self, args: Sequence[str], tally: Tally, had_files: bool) -> saving.SaveResult:
         """Back up the volume in the working directory, or its single file."""
         excluded = f"{os.getcwd()}/{layout.DATA}/{listing.SNAPSHOTS}"
         args = [*args, f"--exclude={excluded}", *tally.flags()]

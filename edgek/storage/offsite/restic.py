@@ -103,7 +103,7 @@ class Failure(Exception):
         self.reason = reason
 
 
-class Backup(NamedTuple):
+class BackupOutput(NamedTuple):
     """The result of `restic backup --json`."""
 
     code: int
@@ -210,7 +210,7 @@ class Restic:
                 process.communicate(timeout=_SAMPLE_S)
             raise
 
-    def back_up(self, *args: str, show: Callable[[int, int], None]) -> Backup:
+    def back_up(self, *args: str, show: Callable[[int, int], None]) -> BackupOutput:
         """Run `restic backup`. About once a second, `show` gets the bytes done, and all or 0."""
         reader, writer = os.pipe()
         summary = b""
@@ -238,7 +238,7 @@ class Restic:
         finally:
             os.close(writer)
             thread.join()
-        return Backup(done.returncode, summary, done.stderr)
+        return BackupOutput(done.returncode, summary, done.stderr)
 
     def sftp_command(self) -> str:
         """Return the command by which restic reaches an SFTP repository's server."""

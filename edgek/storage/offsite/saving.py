@@ -14,14 +14,14 @@ from edgek.storage.worker import host, listing
 from edgek.storage.worker.wire import Failed
 
 
-class Backup(NamedTuple):
+class SaveResult(NamedTuple):
     snapshot: str  # its id
     lost_files: bool  # whether files vanished while they were read
 
 
 def save(
     program: Restic, args: Sequence[str], source: str, has_files: bool, had_files: bool
-) -> Backup:
+) -> SaveResult:
     """Run `restic backup`. Return the snapshot's id, and whether files vanished meanwhile."""
     if had_files and not has_files:
         hint = "mount its disk or restore it; if it is meant to be empty, create any file in it"
@@ -36,7 +36,7 @@ def save(
         paths = filter(None, (json.loads(error).get("item") for error in errors))
         path = next((item for item in paths if not _was_replaced(item, began)), "")
         if not path:
-            return Backup(layout.new_id(done.summary), lost_files=bool(done.code))
+            return SaveResult(layout.new_id(done.summary), lost_files=bool(done.code))
     path = path.removeprefix(f"{host.SCRATCH}/{source}/")
     raise Failed(f"{path} cannot be read", "check its disk, and that edgek may read it")
 
