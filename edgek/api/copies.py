@@ -8,12 +8,12 @@ either calls `ranked`, in the agent and in the command. `docs/dev/data-model.md`
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from edgek.api.answers import copies as answers
 from edgek.api.answers.projects import Standing
 from edgek.api.machinery import times
-from edgek.util.classes import evolve, frozen
+from edgek.util.classes import evolve, field, frozen
 
 BOUND, RELEASED, REPLICA = "bound", "released", "replica"
 SNAPSHOT, TRASH, ORPHAN, BACKUP = "snapshot", "trash", "orphan", "backup"
@@ -40,6 +40,8 @@ class KnownCopy:
     incidental: bool = False  # Another project's restore started it, so it may have the mistake.
     missing_claims: int = 0
     mixed: bool = False  # Its parts are of different instants.
+    # A point's bytes by claim, which tell its standing after an emptying.
+    sizes: Mapping[str, int | None] = field(factory=dict, hash=False)
 
     def is_usable(self) -> bool:
         return self.reachable and not self.problem

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 
 from edgek.api.answers import projects as answers
+from edgek.api.copies import KnownCopy
 from edgek.api.core import Service
 from edgek.api.kinds import hostports
 from edgek.api.kinds import pod_state as podstate
@@ -231,12 +232,14 @@ def history_of(
     }
 
 
-def _entry(point: RestorePoint | OtherPoint) -> timeline.TimelineEntry:
+def _entry(point: RestorePoint | OtherPoint) -> KnownCopy:
     if isinstance(point, OtherPoint):
         sizes = {claim: part.size_bytes for claim, part in point.parts.items()}
-        return timeline.TimelineEntry(point.store, int(point.taken_at), sizes)
-    sizes = {claim.name: claim.size_bytes for claim in point.spec.claims}
-    return timeline.TimelineEntry(LOCAL, new_points.taken_at(point), sizes)
+        kind, name, time = point.store, point.name, point.taken_at
+    else:
+        sizes = {claim.name: claim.size_bytes for claim in point.spec.claims}
+        kind, name, time = LOCAL, point.key.name, new_points.taken_at(point)
+    return KnownCopy(kind=kind, name=name, node="", time=time, epoch=0, sizes=sizes)
 
 
 def images_of(project: str, workloads: Iterable[WorkloadVersion]) -> list[answers.WorkloadImage]:

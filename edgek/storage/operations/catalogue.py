@@ -126,8 +126,7 @@ def _standings(
 ) -> dict[KnownCopy, Standing]:
     """Return the standing of each snapshot, replica and backup, as the project's history has it."""
     taken = [c for c in copies if c.kind in (SNAPSHOT, REPLICA, BACKUP) and c.time]
-    entries = [timeline.TimelineEntry(copy.kind, int(copy.time or 0), {}) for copy in taken]
-    return dict(zip(taken, timeline.standings(key.namespace, entries, snapshot, now), strict=True))
+    return dict(zip(taken, timeline.standings(key.namespace, taken, snapshot, now), strict=True))
 
 
 def _with_damage(copy: KnownCopy, claim: PersistentVolumeClaim, snapshot: Snapshot) -> KnownCopy:

@@ -59,11 +59,14 @@ class Found(NamedTuple):
 
     parts: Sequence[ClaimCopy]
     ran: Sequence[WorkloadVersion]  # on their data; empty for the copies of older releases
-    taken_at: float
     is_final: bool
     homes: Mapping[str, str]  # by claim, the replica directories of grants that have the copies
     fills_folders: bool  # The project's folders get the data, even if nobody prepares them.
     only_renames: bool  # Nothing is copied for that.
+
+    @property
+    def taken_at(self) -> float:
+        return min(part.time for part in self.parts)
 
 
 class Failovers:
@@ -91,12 +94,11 @@ class Failovers:
                 await self.require_whole(part.replica, request=request)
             homes = await self._homes(parts, lost)
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
-            taken_at = min(part.time for part in parts)
             on_folders = _on_folders(parts, snapshot)
             renamed = [claim for claim in on_folders if self._is_renamed(claim, homes)]
             fills = bool(renamed) and await self._are_free(project, names, on_folders)
             only_renames = fills and renamed == on_folders
-            yield Found(parts, kept.workloads, taken_at, is_final, homes, fills, only_renames)
+            yield Found(parts, kept.workloads, is_final, homes, fills, only_renames)
 
     def _is_renamed(self, claim: PersistentVolumeClaim, homes: Mapping[str, str]) -> bool:
         """Return whether one rename makes the claim's copy its folder."""

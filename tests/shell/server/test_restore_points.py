@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from edgek.agent.peers import imports
+from edgek.api.copies import KnownCopy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -237,7 +238,10 @@ async def test_a_backup_brings_back_what_restores_have_taken_back():
     async with cluster() as it:
         await restore_backup(it, docs, "")
         snapshot = it.world.cache.snapshot
-        backups = [timeline.TimelineEntry("backup", moment, {}) for moment in (50, 150, 250)]
+        backups = [
+            KnownCopy(kind="backup", name="", node="", time=moment, epoch=0)
+            for moment in (50, 150, 250)
+        ]
         standings = timeline.standings("shop", backups, snapshot, 300)
         assert list(standings) == ["Good", "TakenBack", "Good"]
         following = project_attempts.next_attempt("shop", Group(policy=PROJECT), snapshot, 300)

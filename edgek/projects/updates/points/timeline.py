@@ -8,10 +8,11 @@ No gap is known from before the project was deleted.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from edgek.api.answers.projects import Standing
+from edgek.api.copies import KnownCopy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint, WorkloadVersion
 from edgek.api.remedies.steps import Command, edgek
@@ -29,17 +30,9 @@ class Gap(NamedTuple):
     until: float
 
 
-class TimelineEntry(NamedTuple):
-    """A point in any store."""
-
-    store: str
-    taken_at: float  # in whole seconds
-    sizes: Mapping[str, int | None]  # in bytes, by claim
-
-
 def standings(
     project: str,
-    entries: Sequence[TimelineEntry],
+    entries: Sequence[KnownCopy],
     snapshot: Snapshot,
     now: float,
     as_of: float = math.inf,
@@ -48,12 +41,12 @@ def standings(
     gaps = gaps_at(project, snapshot, as_of)
     doubtful = list(_doubtful(project, entries, gaps, snapshot))
     for entry in entries:
-        if _is_in_gap(entry.taken_at, gaps):
+        if _is_in_gap(_second_of(entry), gaps):
             yield "TakenBack"
         elif entry in doubtful:
             yield "Doubtful"
         else:
-            yield "Future" if entry.taken_at > now else "Good"
+            yield "Future" if _second_of(entry) > now else "Good"
 
 
 def gaps_at(project: str, snapshot: Snapshot, moment: float = math.inf) -> Sequence[Gap]:
@@ -130,8 +123,8 @@ def before_change(
 
 
 def _doubtful(
-    project: str, entries: Sequence[TimelineEntry], gaps: Sequence[Gap], snapshot: Snapshot
-) -> Iterator[TimelineEntry]:
+    project: str, entries: Sequence[KnownCopy], gaps: Sequence[Gap], snapshot: Snapshot
+) -> Iterator[KnownCopy]:
     """Yield the entries from after an emptying that nobody has dismissed or taken back.
 
     An emptying is only known to lie between two copies. Sizes tell about the entries in between."""
@@ -140,20 +133,27 @@ def _doubtful(
             noticed = loss.noticed
             if not noticed or _is_in_gap(noticed, gaps):
                 continue
-            for entry in (entry for entry in entries if entry.taken_at > loss.until):
-                if entry.taken_at >= noticed or _has_shrunk(entry, claim.key.name, loss, entries):
+            for entry in (entry for entry in entries if _second_of(entry) > loss.until):
+                if _second_of(entry) >= noticed or _has_shrunk(
+                    entry, claim.key.name, loss, entries
+                ):
                     yield entry
 
 
 def _has_shrunk(
-    entry: TimelineEntry, claim: str, emptying: losses.Loss, entries: Sequence[TimelineEntry]
+    entry: KnownCopy, claim: str, emptying: losses.Loss, entries: Sequence[KnownCopy]
 ) -> bool:
     """Return whether the entry has nothing of the claim, or less than half of what its store had
     before the emptying."""
-    before = (e for e in entries if e.store == entry.store and e.taken_at <= emptying.until)
-    full = max(before, key=lambda each: each.taken_at, default=entry).sizes.get(claim)
+    before = (e for e in entries if e.kind == entry.kind and _second_of(e) <= emptying.until)
+    full = max(before, key=_second_of, default=entry).sizes.get(claim)
     size = entry.sizes.get(claim)
     return size is not None and 2 * size < (full or 1)
+
+
+def _second_of(copy: KnownCopy) -> int:
+    """Return the time of its data in whole seconds, as a RestorePoint has it."""
+    return int(copy.time or 0)
 
 
 def _is_in_gap(moment: float, gaps: Iterable[Gap]) -> bool:

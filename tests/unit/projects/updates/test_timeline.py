@@ -3,10 +3,12 @@
 import math
 import random
 from datetime import UTC, datetime
+from functools import partial
 from typing import NamedTuple
 
 import pytest
 
+from edgek.api.copies import KnownCopy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cli.projects import listing
 from edgek.client.failure import Failure
@@ -229,11 +231,12 @@ def test_a_size_is_compared_with_the_last_full_one_of_the_same_store(before, siz
     site = Site()
     last_full = int(site.now)
     site.commit(*emptied.report(site.claim(), last_full, last_full + 100))
+    point = partial(KnownCopy, name="", node="", epoch=0)
     entries = [
-        timeline.TimelineEntry(store, last_full - age, {"tables": full})
+        point(kind=store, time=last_full - age, sizes={"tables": full})
         for age, (store, full) in enumerate(reversed(before))
     ]
-    entries.append(timeline.TimelineEntry("backup", last_full + 50, {"tables": size, "other": 0}))
+    entries.append(point(kind="backup", time=last_full + 50, sizes={"tables": size, "other": 0}))
     found = timeline.standings("default", entries, site.snapshot, last_full + 200)
     assert list(found) == [*["Good"] * len(before), standing]
 
