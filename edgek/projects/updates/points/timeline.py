@@ -134,9 +134,8 @@ def _doubtful(
             if not noticed or _is_in_gap(noticed, gaps):
                 continue
             for entry in (entry for entry in entries if _second_of(entry) > loss.until):
-                if _second_of(entry) >= noticed or _has_shrunk(
-                    entry, claim.key.name, loss, entries
-                ):
+                is_later = _second_of(entry) >= noticed
+                if is_later or _has_shrunk(entry, claim.key.name, loss, entries):
                     yield entry
 
 
