@@ -102,7 +102,7 @@ def _passed_without_member(
     )
 
 
-def _records(workload: Workload, update: Update) -> dict[str, str]:
+def _records(workload: Workload, update: Update) -> Mapping[str, str]:
     """Return the records of an update that has switched or was rolled back, as annotations."""
     is_early = update.group is not None and update.group.phase in good_template.BEFORE_SWITCH
     if update.state == PASSED or is_early:
