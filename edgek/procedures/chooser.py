@@ -14,7 +14,7 @@ from edgek.client import caller
 from edgek.client.console import Choice, Question, Undecided
 from edgek.client.failure import Failure
 from edgek.procedures import local_time
-from edgek.procedures.points import STANDINGS
+from edgek.procedures.points import STANDINGS, labels
 from edgek.util.classes import evolve
 from edgek.util.humanize import ago, binary_size
 
@@ -149,6 +149,5 @@ def described(copy: PointSummary) -> str:
     span = max(timedelta(0), datetime.now(UTC) - datetime.fromisoformat(copy["takenAt"]))
     age = f"{span.days} days" if span.days > 1 else ago(span.total_seconds())
     size = "" if copy["sizeBytes"] is None else f", {binary_size(copy['sizeBytes'])}"
-    standing = STANDINGS.get(copy.get("standing", ""))
-    mark = f", {standing.label}" if standing else ""
+    mark = "".join(f", {label}" for label in labels(copy))
     return f"{copy['name']} of {local_time.show(copy['takenAt'])} ({age} old{size}{mark})"

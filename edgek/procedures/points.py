@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
-from edgek.api.answers.projects import Change, History, Image, Point, Unready
+from edgek.api.answers.projects import Change, History, Image, Point, PointSummary, Unready
 from edgek.client.console import Console
 from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
@@ -73,6 +73,12 @@ def reason(point: Point) -> str:
     return _REASONS.get(point["reason"], point["reason"])
 
 
+def labels(point: PointSummary) -> list[str]:
+    """Return the words that go with a point wherever it is listed or offered."""
+    standing = STANDINGS.get(point.get("standing", ""))
+    return [*([standing.label] if standing else []), *(["damaged"] if "damage" in point else [])]
+
+
 def title(point: Point) -> str:
     """Return a point's name, with when and why it was taken."""
     return f"{point['name']}, taken {local_time.show(point['takenAt'])} {reason(point)}"
@@ -90,7 +96,7 @@ def versions(images: Iterable[Image]) -> str:
 
 
 def outcome_lines(project: str, point: Point) -> list[str]:
-    """Say which version and which time a restore gives, and warn of a point that is not good."""
+    """Say which version and which time a restore gives, and warn of a point that has a flaw."""
     data = f"its data of {local_time.show(point['takenAt'])}{exception(point)}"
     images = versions(point["versions"])
     lines = [
@@ -98,6 +104,8 @@ def outcome_lines(project: str, point: Point) -> list[str]:
     ]
     if standing := STANDINGS.get(point.get("standing", "")):
         lines.append(f"That point is marked as {standing.label}, because {standing.meaning}.")
+    if "damage" in point:
+        lines.append(f"That point is damaged {point['damage']}.")
     return lines
 
 

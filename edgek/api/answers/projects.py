@@ -86,6 +86,7 @@ class Point(PointSummary):
     writtenBytes: int | None
     lacks: list[str]
     lacksAsInFile: NotRequired[list[str]]  # only in a local point
+    damageAdvice: NotRequired[list[str]]  # with `damage`: sentences that end with the next step
     copyOf: NotRequired[str]  # the listed replica or backup from which a local point was fetched
 
 

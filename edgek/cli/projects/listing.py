@@ -142,7 +142,7 @@ def _point_lines(answer: History) -> Iterator[str]:
         yield from points.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
-    yield from _damage_lines(project, answer["items"])
+    yield from _damage_lines(answer["items"])
     yield from _standing_lines(every)
     for point in answer["items"]:
         if "copyOf" in point:
@@ -199,17 +199,14 @@ def _summary(point: Point) -> tuple[str, ...]:
 
 
 def _standing(point: Point) -> str:
-    text = points.STANDINGS.get(point.get("standing", ""))
-    labels = (text.label if text else "", "damaged" if "damage" in point else "")
-    return ", ".join(filter(None, labels)) or "-"
+    return ", ".join(points.labels(point)) or "-"
 
 
-def _damage_lines(project: str, local: Sequence[Point]) -> Iterator[str]:
+def _damage_lines(local: Sequence[Point]) -> Iterator[str]:
     for point in local:
         if "damage" in point:
             yield f"{point['name']} is damaged {point['damage']}."
-            yield f"  To take a whole point, run: edgek project snapshot {project}"
-            yield f"  To give this up, run: edgek project delete-point {project} {point['name']}"
+            yield from (f"  {line}" for line in point.get("damageAdvice", ()))
 
 
 def _standing_lines(every: Sequence[Point]) -> Iterator[str]:

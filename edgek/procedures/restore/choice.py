@@ -47,7 +47,8 @@ def _flaw(point: Point) -> str:
     if point["foreign"]:
         return "it is of another cluster"
     if not is_good(point):
-        return STANDINGS[point["standing"]].meaning
+        meaning = STANDINGS[point["standing"]].meaning
+        return f"{meaning}, and it is damaged" if "damage" in point else meaning
     if not point["problem"] and point.get("startedByRestoreOf"):
         return "the restore of another project started it, so it may have the same mistake"
     if not point["problem"] and "damage" in point:

@@ -58,13 +58,16 @@ def _point_state(point: RestorePoint, snapshot: Snapshot, now: float) -> Verdict
     found = damage.summary(point, snapshot)
     if not found:
         return at_rest(point, snapshot, now)
+    from edgek.projects.updates.points import damage_advice
+
     _, project, name = point.key
     on_hosts = damage.summary(point, snapshot, "host")
     told = Explanation(
         f"The restore point {name} of {project} is damaged {on_hosts}",
-        "A restore uses it only if you choose it",
+        damage_advice.remaining_use(point, snapshot),
     )
-    return Verdict(UNSETTLED, f"it is damaged {found}", remedy=damage.steps(point), told=told)
+    steps = damage_advice.steps(point, snapshot)
+    return Verdict(UNSETTLED, f"it is damaged {found}", remedy=steps, told=told)
 
 
 def _why_point(point: RestorePoint, _snapshot: Snapshot, _now: float) -> Iterator[str]:

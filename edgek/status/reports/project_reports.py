@@ -47,7 +47,7 @@ from edgek.projects.start_report import Stage
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, group_waits, project_attempts
 from edgek.projects.updates.attempts.group_waits import Wait
-from edgek.projects.updates.points import damage, new_points, restore_plan, timeline
+from edgek.projects.updates.points import damage, damage_advice, new_points, restore_plan, timeline
 from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
@@ -277,6 +277,9 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> answers.Point:
     }
     if found := damage.summary(point, snapshot):
         item["damage"] = found
+        step = damage_advice.steps(point, snapshot)[0]
+        use = damage_advice.remaining_use(point, snapshot)
+        item["damageAdvice"] = [f"{use}.", f"Next: {step.text()}."]
     return item
 
 

@@ -4,8 +4,11 @@ import re
 
 import pytest
 
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import losses
+from edgek.procedures import chooser
+from edgek.projects.updates.points import timeline
 from edgek.status.behaviours import registry
 from tests.simulation.cluster import manifests
 from tests.simulation.commands.accidents import damage
@@ -99,13 +102,89 @@ def test_a_refused_point_is_shown_on_every_host_with_steps_that_end_that(site):
     assert f"in the volume db on host n1: '{drive.CONTENT}' has another size" in status
     assert re.search(rf"^{site.point} .* damaged$", history, re.M)
     assert f"{site.point} is damaged in the volume db on node n1: '{drive.CONTENT}'" in history
-    steps = re.findall(r"run: (edgek project (?:snapshot|delete-point) .*)", history)
+    steps = re.findall(r"`(edgek project (?:snapshot|delete-point) [^`]*)`", history)
     assert len(steps) == 2
     for step in steps:
         assert step in status
         site.run(step, answer=lambda: "y")
     assert "damaged" not in site.attempt("edgek status").output
     assert "damaged" not in site.run("edgek project history shop")
+
+
+def found_damaged(site, point):
+    damage(site, point)
+    site.refuses(f"edgek project restore shop {point} --yes", NAMED)
+
+
+def advice(site):
+    """Return the texts of the status and the history, each as one line."""
+    commands = "edgek status", "edgek project history shop"
+    return [" ".join(site.attempt(command, on="n3").output.split()) for command in commands]
+
+
+def test_recorded_damage_is_named_before_the_first_question(site):
+    found_damaged(site, site.point)
+
+    result = site.attempt(f"edgek project restore shop {site.point}", answer=lambda: "n")
+
+    assert "nothing was changed" in result.failure
+    assert f"That point is damaged in the volume db on node n1: '{drive.CONTENT}'" in result.output
+
+
+def test_the_offer_of_a_point_names_its_recorded_damage(site):
+    whole = site.read("edgek project history shop")["items"][0]
+    found_damaged(site, site.point)
+    damaged = site.read("edgek project history shop")["items"][0]
+    copies = {"the whole copy": whole, "the older copy": damaged}
+    texts = []
+
+    def decide(question):
+        texts.extend(repr(choice) for choice in question.choices)
+        return question.choices[0]
+
+    chooser.offer([], copies, decide, lambda point: point["name"])
+
+    assert [", damaged)" in text for text in texts] == [False, True]
+
+
+def test_the_advice_moves_on_with_a_newer_whole_point(site):
+    found_damaged(site, site.point)
+    assert all("take a whole point" in text for text in advice(site))
+
+    site.run("edgek project snapshot shop")
+
+    (newer,) = set(site.shop.names("RestorePoint")) - {site.point}
+    for text in advice(site):
+        assert "take a whole point" not in text
+        assert f"delete-point shop {site.point}" in text
+        assert f"the newer {newer} has no known damage" in text
+        assert "last update" not in text
+    found_damaged(site, newer)
+    assert not any("no known damage" in text for text in advice(site))
+
+
+def test_the_advice_is_not_to_take_or_delete_a_point_on_a_dead_host(site):
+    found_damaged(site, site.point)
+    site.switch_off("n1")
+
+    status, history = advice(site)
+
+    assert "since host n1 is unreachable, bring it back" in history
+    assert not re.search("take a whole point|delete-point", status + history)
+    site.switch_on("n1")
+
+
+def test_the_advice_names_the_way_back_from_the_last_update(site, monkeypatch):
+    found_damaged(site, site.point)
+
+    def before_update(project, snapshot):
+        return snapshot.get(RestorePoint, project, site.point)
+
+    monkeypatch.setattr(timeline, "before_update", before_update)
+
+    for text in advice(site):
+        assert "way back from the last update, and its other files can still be restored" in text
+        assert "if you will not undo the last update, give up this one" in text
 
 
 def test_a_known_damaged_point_is_passed_over_but_not_by_its_printed_command(site):

@@ -64,6 +64,8 @@ def by_point(client: Client, target: Target, doc: Doc, *, yes: bool) -> bool:
         missing_images.refuse(plan)
         claims = ", ".join(f"pvc/{claim['name']}" for claim in plan["claims"]) or "no claim"
         notes = "".join(f"; {note}" for note in plan["notes"])
+        if damage := plan["point"].get("damage"):
+            notes += f"; that point is damaged {damage}"
         _ask(
             f"this stops {members}, and puts their versions and {claims} back to "
             f"{points.title(plan['point'])}{notes}. The present is saved as a restore point",

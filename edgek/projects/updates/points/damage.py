@@ -11,7 +11,6 @@ from typing import NamedTuple
 from edgek.api import records
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint
-from edgek.api.remedies.steps import Step, Steps, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import short_hash
@@ -55,16 +54,6 @@ def summary(point: RestorePoint, snapshot: Snapshot, noun: str = "node") -> str:
         f"in {wording.claim_title(point.key.namespace, claim.name, snapshot)} "
         f"on {noun} {claim.node}: {files}"
         for claim, files in parts(point, snapshot)
-    )
-
-
-def steps(point: RestorePoint) -> Steps:
-    """Return the steps that end the finding. Other points may share a damaged file."""
-    _, project, name = point.key
-    remove = Step("give up this one with", edgek("project", "delete-point", project, name))
-    return (
-        Step("take a whole point with", edgek("project", "snapshot", project), then=remove),
-        Step("run", edgek("protect", "--check"), condition="to check this and all others again"),
     )
 
 
