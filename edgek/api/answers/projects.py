@@ -100,6 +100,7 @@ class History(TypedDict):
     items: list[Point]  # the local points, oldest first
     beforeUpdate: str  # This key and the next name a point, or are "".
     restoring: str
+    isUpdateUndone: NotRequired[bool]  # The project is restored to `beforeUpdate` already.
     restores: list[PastRestore]
     now: str  # by the agent's clock
     otherItems: NotRequired[list[Point]]  # of replicas and backups, if those were asked for
@@ -287,3 +288,8 @@ class UndoneImage(TypedDict):
     image: str
     instead: str  # the image that would run, if any
     data: dict[str, str]  # each place that the service writes to, with its volume's node or ""
+
+
+def is_restored(done_request: str, changes: list[Change]) -> bool:
+    """Return whether the last restore went to a point, and that point's images still run."""
+    return bool(done_request) and all(change["from"] == change["to"] for change in changes)

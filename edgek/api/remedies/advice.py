@@ -27,6 +27,14 @@ def past_damage(command: str = "") -> str:
     return f"to go on with it all the same, {step} in a terminal, and answer its question"
 
 
+def file_from_other_copy(project: str) -> str:
+    """Return the advice on how to get a file that is damaged in one point."""
+    return (
+        f"`edgek project history {project}` lists the other copies, and "
+        f"`edgek project restore {project} POINT --file PATH` takes a file from one"
+    )
+
+
 def login(registry: str, meta: ObjectMeta, secrets: Sequence[str]) -> Step:
     """Return the step that stores a registry's login. A Compose service has no imagePullSecrets,
     so its account gets them. The patch replaces that list, so it repeats the present `secrets`."""

@@ -153,8 +153,18 @@ def _point_lines(answer: History) -> Iterator[str]:
     if answer["restoring"]:
         yield f"A restore to {answer['restoring']} is under way."
     elif answer["beforeUpdate"]:
-        yield f"`edgek project restore {project} --before-update` goes to {answer['beforeUpdate']}."
-        if empty := points.find_point(answer, answer["beforeUpdate"])["emptyClaims"]:
+        yield from _before_update_lines(answer)
+
+
+def _before_update_lines(answer: History) -> Iterator[str]:
+    """Say what `--before-update` would do. A point's problem has a line of its own."""
+    project = answer["project"]
+    point = points.find_point(answer, answer["beforeUpdate"])
+    if answer.get("isUpdateUndone"):
+        yield f"The last update of {project} is already undone."
+    elif not point["problem"]:
+        yield f"`edgek project restore {project} --before-update` goes to {point['name']}."
+        if empty := point["emptyClaims"]:
             yield f"That empties {', '.join(empty)}, which had no data then."
 
 

@@ -13,6 +13,7 @@ from edgek.api.answers.projects import (
     Point,
     RewindPlan,
     StuckRestore,
+    is_restored,
 )
 from edgek.client import following
 from edgek.client.console import Console, require_consent, say_lines
@@ -175,8 +176,7 @@ def cancel(client: Client, project: str, *, dry_run: bool) -> CancelledRestore:
 
 def _is_done(plan: RewindPlan) -> bool:
     """Return whether the last restore went to the plan's point, whose images still run."""
-    has_images = all(change["from"] == change["to"] for change in plan["changes"])
-    return bool(plan["doneRequest"]) and not plan["request"] and has_images
+    return not plan["request"] and is_restored(plan["doneRequest"], plan["changes"])
 
 
 def _plan_lines(plan: RewindPlan, *, discards: bool) -> Iterator[str]:

@@ -212,17 +212,22 @@ async def _reading(
     """Yield the command line that reads a path of the point on this node."""
     if isinstance(point, RestorePoint):
         uid = next(part.uid for part in point.spec.claims if part.name == claim)
-        files = point_files.in_snapshot(context, uid, point.key.name)
+        project, name = point.key.namespace, point.key.name
+        files = point_files.in_snapshot(context, uid, name)
     elif point.store == BACKUP:
         volume = fetched_points.volumes_of(point.project, context.cache.snapshot).get(claim)
         async with point_files.in_backup(context, point, claim, path, volume) as root:
             yield point_files.command(verb, root, path)
         return
     else:
-        files = other_points.replica_files(context, point.project, claim, time)
+        project, name = point.project, point.name
+        files = other_points.replica_files(context, project, claim, time)
+    other = advice.file_from_other_copy(project)
     gate = (await node_volumes(context)).damage
     async with files as root:
-        damaged = await gate.check(root, "that point", replaces=True, within=path)
+        damaged = await gate.check(
+            root, f"the point {name}", replaces=True, within=path, instead=other
+        )
         if damaged:
             names = listed(shortened(damaged))
             progress.warn(f"these are damaged in the point, and are left out: {names}")

@@ -224,6 +224,7 @@ def history_of(
         "items": items,
         "otherItems": other_items,
         "beforeUpdate": before_update.key.name if before_update and before_update in points else "",
+        "isUpdateUndone": before_update is not None and _is_restored(before_update, snapshot),
         "restoring": restore.target if restore else "",
         "restores": [
             {"at": times.epoch_to_wire(gap.until), "to": times.epoch_to_wire(gap.since)}
@@ -389,6 +390,12 @@ def _restore_in_force(point: RestorePoint, snapshot: Snapshot) -> PointRequest |
     requests = requests_of(own) if own else []
     done = [request for request in requests if request.target and request.outcome == DONE]
     return done[-1] if done and done[-1].target == point.key.name else None
+
+
+def _is_restored(point: RestorePoint, snapshot: Snapshot) -> bool:
+    done = _restore_in_force(point, snapshot)
+    changes = _changes(point, restore_plan.of(point, snapshot), snapshot)
+    return answers.is_restored(done.id if done else "", list(changes))
 
 
 def _changes(

@@ -65,11 +65,13 @@ class DamageGate:
         replaces: bool = False,
         within: str = ".",
         command: str = "",
+        instead: str = "too much of it is damaged; use another copy",
         findings: Findings | None = None,
         check_contents: Callable[[], Awaitable[None]] | None = None,
     ) -> list[str]:
         """Compare the files at or below `within` of a copy or a trash entry with their listing.
         Raises Damaged unless they are whole, or a person has agreed, as `command` asks them to.
+        If nothing is left that a person could agree to, its hint is `instead`.
 
         All of a snapshot's contents are compared with its digests first, unless the caller has its
         own `check_contents`, which marks the rotten files. A caller that `replaces` live files must
@@ -92,7 +94,7 @@ class DamageGate:
             copy = Path(place).name
             await point_damage.record(self._context, me, copy, files, is_partial=within != ".")
             if replaces and found["topmost"] is None:
-                raise Damaged(where, found, "too much of it is damaged; use another copy")
+                raise Damaged(where, found, instead)
             return found
 
         with progress.step("Checking the copy"):

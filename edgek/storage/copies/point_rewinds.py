@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.remedies import advice
 from edgek.api.stored import holds
 from edgek.cluster.store.api import Write
 from edgek.controllers.storage import rewinds
@@ -251,6 +252,7 @@ class Rewinds:
             damaged += target.copy.left_out
         if names := listed(shortened(damaged)):
             notes.append(f"These are damaged in the point, and were not restored: {names}.")
+            notes.append(f"{advice.file_from_other_copy(project_of([volume]))}.")
         return Rewind(
             target=name,
             saved=saved,

@@ -231,11 +231,17 @@ def test_a_project_is_restored_without_its_damaged_files(site, store):
     site.refuses(f"{command} --dry-run", "--accept-damage")
     refuses_without_a_person(site, command, "--yes")
     site.refuses(f"{command} --yes", NAMED, answer=lambda: "y")
-    site.refuses(f"{command} --file db:{drive.CONTENT} --yes", NAMED)
+    one_file = f"{command} --file db:{drive.CONTENT} --yes"
+    site.refuses(one_file, NAMED)
+    refusal = site.attempt(one_file).failure
+    assert f"the point {point} on node" in refusal
+    assert "`edgek project history shop` lists the other copies" in refusal
 
     output = site.run(command, on="n3", answer=lambda: "y")
 
     assert f"were not restored: '{drive.CONTENT}'" in output
+    assert "`edgek project history shop` lists the other copies" in output
+    assert "`edgek project restore shop POINT --file PATH`" in output
     assert db <= shop.data("db")
     assert not later & shop.data(FILES)
 

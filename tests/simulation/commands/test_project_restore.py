@@ -87,6 +87,7 @@ def test_an_update_is_undone_with_its_data_and_only_once(site, undo):
     site.up(COMPOSE_FILE.replace("sound:1", "sound:2"))
     site.wait(lambda: shop.running() == ["sound:2 on n1"])
     migrated = shop.write()
+    assert "--before-update` goes to" in site.run("edgek project history shop")
 
     site.run(undo)
     site.wait(lambda: shop.running() == ["sound:1 on n1"])
@@ -95,6 +96,9 @@ def test_an_update_is_undone_with_its_data_and_only_once(site, undo):
     assert not migrated & shop.data()
     since = shop.write()
     assert "already undone" in str(site.attempt(undo))
+    history = site.run("edgek project history shop")
+    assert "already undone" in history
+    assert "--before-update" not in history
     assert since <= shop.data()
 
 

@@ -116,8 +116,10 @@ def _damage(place: str, within: str = ".") -> damage.Answer:
     )
     if os.path.exists(f"{complete(place)}/data/{STRAY}"):
         first.append((STRAY, damage.UNLISTED))
+    paths = [path for path, _ in first]
+    topmost = None if os.path.normpath(within) in paths else paths
     return damage.Answer(
-        compared=1, count=len(first), first=first, topmost=[path for path, _ in first],
+        compared=1, count=len(first), first=first, topmost=topmost,
         digest=str(size), claim_uid=on_disk.read_copy(place)["claim_uid"],
     )  # fmt: skip
 

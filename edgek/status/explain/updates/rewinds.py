@@ -16,7 +16,7 @@ from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
 from edgek.projects.updates.attempts import group_state, project_attempts
 from edgek.projects.updates.records.empty_points import restore_command
-from edgek.status.explain.updates.rollback_words import moment, of_held_back, taken_back
+from edgek.status.explain.updates.rollback_words import moment, of_held_back, outermost, taken_back
 from edgek.util.classes import evolve
 
 WARNING_S = 24 * 3600  # how long a confirmed restore is a warning
@@ -28,7 +28,7 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict | None
     rewinds = unaccepted(project, snapshot)
     if not rewinds or not all(map(Loss.is_rewind, losses.pending(claim))):
         return None
-    spans = list(dict.fromkeys(map(_span, rewinds)))
+    spans = list(dict.fromkeys(map(_span, outermost(rewinds))))
     shown = " and ".join(spans[-losses.SHOWN_MAX :])
     if len(spans) > losses.SHOWN_MAX:
         shown += ", and in earlier spans"

@@ -130,9 +130,18 @@ def unsaved(project: str, group: Group, snapshot: Snapshot) -> str:
     return _joined(wording.place_name(project, name, snapshot) for name in names)
 
 
+def outermost(gaps: list[Loss]) -> list[Loss]:
+    """Leave out each gap that lies inside a later one, as after two restores to one point."""
+    return [
+        gap
+        for index, gap in enumerate(gaps)
+        if not any(it.since <= gap.since and gap.until <= it.until for it in gaps[index + 1 :])
+    ]
+
+
 def taken_back(gaps: list[Loss]) -> str:
     """Say which writes are missing. It follows a sentence with the time of the last gap's start."""
-    *earlier, (since, until) = dict.fromkeys((gap.since, gap.until) for gap in gaps)
+    *earlier, (since, until) = ((gap.since, gap.until) for gap in outermost(gaps))
     text = f"Writes of the {_length(until - since)} since then were taken back."
     spans = [f"from {moment(start)} to {moment(end)}" for start, end in earlier]
     if len(spans) > losses.SHOWN_MAX:

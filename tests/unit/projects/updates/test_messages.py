@@ -14,9 +14,11 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored import digests
 from edgek.api.stored.offers import Offer
 from edgek.controllers.runtime.writes import edit
+from edgek.controllers.storage.losses import Loss
 from edgek.projects.updates.triggers import followed_tags
 from edgek.server.dashboard import dismissal
 from edgek.status.dismissal import steps
+from edgek.status.explain.updates.rollback_words import moment, taken_back
 from edgek.status.words.translate import message_of
 from tests.support.benches.controllerkit import NODE
 from tests.support.benches.groupkit import group_policy
@@ -44,6 +46,14 @@ def told(site):
     assert not re.search(r"(?i)\b(deploy|pod|claim|rollout|group|template)", text)
     assert text.count("Next:") == bool(text)
     return text
+
+
+def test_a_period_inside_a_later_one_is_not_named_again():
+    apart, first, second = Loss("", 100, 200), Loss("", 1000, 1040), Loss("", 1000, 1120)
+    last = "Writes of the 2 minutes since then were taken back."
+    assert taken_back([first, second]) == last
+    earlier = f"So were those from {moment(100)} to {moment(200)}."
+    assert taken_back([apart, first, second]) == f"{last} {earlier}"
 
 
 def test_a_failed_tag_is_put_back_also_after_an_edit():

@@ -194,6 +194,15 @@ def test_a_backup_of_an_undone_version_is_taken_back_until_the_undo_is_undone():
     assert site.timeline()["otherItems"][0]["standing"] == "Good"
 
 
+def test_before_update_is_not_offered_for_a_point_that_cannot_be_restored():
+    site = Site()
+    site.upgrade(2)
+    answer = site.timeline()
+    assert "--before-update" in " ".join(listing._point_lines(answer))
+    points.find_point(answer, answer["beforeUpdate"])["problem"] = "its host is lost"
+    assert "--before-update" not in " ".join(listing._point_lines(answer))
+
+
 def test_before_update_passes_over_an_old_tag_that_was_rolled_back():
     site = Site()
     site.upgrade(3, crashes=True)
