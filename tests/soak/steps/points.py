@@ -17,6 +17,7 @@ from tests.soak.steps.catalog import step
 from tests.soak.terminal import LOSS, Done
 
 CUT_SHARE = 0.25
+REMOVAL_TRIES = 5
 UNDO_COMMAND = re.compile(r"To undo this, run: edgek project restore ledger (\S+)")
 
 
@@ -74,7 +75,10 @@ def _can_lose_folder(owner: Owner) -> bool:
 def restore_removed_folder(owner: Owner) -> None:
     """Remove ./data under the running application, and go back to the newest point."""
     folder = owner.hosts.path(owner.home, f"{owner.hosts.project_dir(owner.home)}/data")
-    shutil.rmtree(folder.rename(folder.with_name("removed")))  # The application writes to it.
+    removed = folder.rename(folder.with_name("removed"))
+    for _ in range(REMOVAL_TRIES):  # The application may add a file meanwhile.
+        shutil.rmtree(removed, ignore_errors=True)
+    assert not removed.exists()
     owner.hosts.sync(owner.home)
     point = _usable(owner)[-1]
     removed_at = int(time.time())
