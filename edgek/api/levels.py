@@ -35,6 +35,7 @@ LOCK_OUT = {"template": {"spec": {"results": f"This keeps out agents before {PRE
 # Paths in the spec of a pod or a pod template.
 POD_FIELDS: Mapping[str, int] = {
     "volumes.*.hostPath.path=colon": 8,
+    "volumes.*.inputs": 8,
     **{
         f"{group}.*.volumeMounts.*.mountPath=colon": 8
         for group in ("containers", "initContainers", "ephemeralContainers")
@@ -44,6 +45,8 @@ POD_FIELDS: Mapping[str, int] = {
 TEMPLATE_FIELDS: Mapping[str, int] = {}
 # Paths in an object of a kind that is older than the field.
 KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
+    "CronJob": {"spec.jobTemplate.spec.each": 8, "spec.jobTemplate.spec.retry": 8},
+    "Job": {"spec.each": 8, "spec.retry": 8},
     "PersistentVolume": {"spec.hostPath.path=colon": 8, "spec.local.path=colon": 8},
     "StorageClass": {"parameters.path=colon": 8},
 }

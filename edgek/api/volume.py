@@ -34,6 +34,14 @@ class NFSVolumeSource:
 
 
 @frozen(kw_only=True)
+class InputsVolumeSource:
+    """Only in a Job: a read-only tree of files that was uploaded to its namespace."""
+
+    digest: str | None = None  # of the tree's listing, with the digests of its files
+    path: str | None = None  # Only in a manifest: the folder to upload. `digest` replaces it.
+
+
+@frozen(kw_only=True)
 class PersistentVolumeClaimVolumeSource:
     claim_name: str
     read_only: bool | None = None
@@ -156,6 +164,7 @@ class Volume:
     persistent_volume_claim: PersistentVolumeClaimVolumeSource | None = None
     ephemeral: EphemeralVolumeSource | None = None
     nfs: NFSVolumeSource | None = None  # A host needs `sudo edgek host share SERVER:PATH`.
+    inputs: InputsVolumeSource | None = None  # Kubernetes does not have this source.
 
     UNSUPPORTED = {
         "awsElasticBlockStore azureDisk azureFile cephfs cinder csi fc flexVolume flocker "

@@ -88,6 +88,15 @@ class SuccessPolicy:
 
 
 @frozen(kw_only=True)
+class JobRetry:
+    """Makes a Job run only some indexes of an earlier one."""
+
+    of: str  # the name of that Job
+    indexes: str  # such as "7,13,20-22"
+    folder: str | None = None  # that Job's folder in the claim for results
+
+
+@frozen(kw_only=True)
 class JobSpec:
     parallelism: int | None = None
     completions: int | None = None
@@ -104,6 +113,9 @@ class JobSpec:
     manual_selector: bool | None = None
     selector: LabelSelector | None = None
     template: PodTemplateSpec = field(factory=PodTemplateSpec)
+    # Kubernetes does not have these two fields.
+    each: tuple[str, ...] = ()  # a line of further arguments for each index
+    retry: JobRetry | None = None
 
     UNSUPPORTED = {
         "managedBy": "edgek's own controller runs every Job",

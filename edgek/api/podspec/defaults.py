@@ -184,7 +184,7 @@ def _volume(v: Volume) -> Volume:
         projected = fill(v.projected, default_mode=FILE_MODE)
         sources = tuple(_projection(p) for p in projected.sources)
         return evolve(v, projected=evolve(projected, sources=sources))
-    if v.persistent_volume_claim or v.ephemeral or v.nfs:
+    if v.persistent_volume_claim or v.ephemeral or v.nfs or v.inputs:
         return v
     place = v.empty_dir or EmptyDirVolumeSource()
     return evolve(v, empty_dir=evolve(place, medium=place.medium or None))
