@@ -1,0 +1,1 @@
+"""Sends the inputs of Jobs from this machine to a namespace."""
