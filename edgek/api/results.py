@@ -27,6 +27,8 @@ def claim_key(pod: Pod) -> ObjectKey:
 
 def job_folder(job: Job) -> str:
     """Return the Job's folder. Its end sets apart two Jobs of one name and minute."""
+    if job.spec.retry is not None and job.spec.retry.folder:
+        return job.spec.retry.folder
     mark = blake2b((job.metadata.uid or "").encode(), digest_size=2).hexdigest()
     return f"{job.metadata.name}-{times.from_epoch(created_at(job)):%m%d-%H%M}-{mark}"
 

@@ -99,6 +99,8 @@ def _validate(found: Findings, cron: CronJob) -> None:
     annotation_map(found, f"{at}.metadata.annotations", template.metadata.annotations)
     if template.spec.selector is not None or template.spec.manual_selector:
         found.forbidden(f"{at}.spec.selector", "the selector of each Job is generated", "remove it")
+    if template.spec.retry is not None:
+        found.forbidden(f"{at}.spec.retry", "each run of a CronJob is a new Job", "remove it")
     job_name = f"{cron.metadata.name}-12345678"
     job.validate_spec(found, f"{at}.spec", job.default_spec(template.spec), job_name)
 

@@ -8,9 +8,10 @@ Source: k8s.io/kubernetes/pkg/apis/batch.
 
 from __future__ import annotations
 
+import re
 from datetime import datetime
 
-from edgek.api import indexset
+from edgek.api import arguments, indexset
 from edgek.api.kind import Kind, fill
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import selector_pair
@@ -35,6 +36,8 @@ NAME_LABELS = ("batch.kubernetes.io/job-name", "job-name")
 UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"  # a pod's label and annotation
 RULES_MAX = 20  # of a policy, as in Kubernetes
+FAILED_INDEXES_MAX = 10_000  # Each index that has failed takes room in the Job's record.
+_FOLDER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 _IMMUTABLE = (
     "selector",
     "completionMode",
@@ -43,6 +46,8 @@ _IMMUTABLE = (
     "successPolicy",
     "completions",
     "template",
+    "each",
+    "retry",
 )
 
 
@@ -164,8 +169,20 @@ class Job(Workload):
         return retries and spec.pod_replacement_policy != "Failed"
 
 
+def indexes_of(spec: JobSpec) -> int:
+    """Return the indexes that the Job runs, as a mask of `indexset`.
+
+    A Job without indexes numbers its completions in the same way. A work queue counts as one.
+    """
+    if spec.retry is not None:
+        return indexset.parse(spec.retry.indexes)
+    return indexset.below(1 if spec.completions is None else spec.completions)
+
+
 def default_spec(spec: JobSpec) -> JobSpec:
     """Fill in everything that does not depend on the Job's name."""
+    if spec.each:
+        spec = fill(spec, completion_mode="Indexed", completions=len(spec.each))
     if spec.parallelism is None:
         spec = fill(spec, completions=1)
     policy = spec.pod_failure_policy
@@ -226,9 +243,7 @@ def _validate(found: Findings, job: Job) -> None:
 def validate_spec(found: Findings, at: str, spec: JobSpec, name: str) -> None:
     """Check a defaulted spec, except for its selector. `name` is the Job's."""
     found.at_least(f"{at}.parallelism", spec.parallelism, 0, REPLICAS_MAX)
-    # Each index that has failed takes room in the Job's record.
-    most = indexset.INDEXES_MAX if spec.backoff_limit_per_index is None else REPLICAS_MAX
-    found.at_least(f"{at}.completions", spec.completions, 0, most)
+    found.at_least(f"{at}.completions", spec.completions, 0, _completions_max(spec))
     found.at_least(f"{at}.activeDeadlineSeconds", spec.active_deadline_seconds, 0)
     found.at_least(f"{at}.backoffLimit", spec.backoff_limit, 0)
     found.at_least(f"{at}.backoffLimitPerIndex", spec.backoff_limit_per_index, 0)
@@ -238,6 +253,10 @@ def validate_spec(found: Findings, at: str, spec: JobSpec, name: str) -> None:
     replacement = ("Failed",) if spec.pod_failure_policy else ("TerminatingOrFailed", "Failed")
     found.one_of(f"{at}.podReplacementPolicy", spec.pod_replacement_policy, replacement)
     _indexes(found, at, spec, name)
+    if spec.each:
+        _each(found, at, spec)
+    if spec.retry is not None:
+        _retry(found, f"{at}.retry", spec, spec.retry)
     if spec.pod_failure_policy is not None:
         _failure_policy(found, f"{at}.podFailurePolicy", spec, spec.pod_failure_policy)
     if spec.success_policy is not None:
@@ -247,6 +266,42 @@ def validate_spec(found: Findings, at: str, spec: JobSpec, name: str) -> None:
         found.missing(f"{at}.template.spec.restartPolicy", "a Job needs OnFailure or Never")
         template = evolve(template, spec=evolve(template.spec, restart_policy="Never"))
     pod_template(found, f"{at}.template", template, ("OnFailure", "Never"))
+
+
+def _completions_max(spec: JobSpec) -> int:
+    may_fail = spec.max_failed_indexes
+    is_bounded = may_fail is not None and may_fail <= FAILED_INDEXES_MAX
+    if spec.backoff_limit_per_index is None or is_bounded:
+        return indexset.INDEXES_MAX
+    return FAILED_INDEXES_MAX
+
+
+def _each(found: Findings, at: str, spec: JobSpec) -> None:
+    count = len(spec.each)
+    if count > arguments.LINES_MAX:
+        found.bad(f"{at}.each", f"expected at most {arguments.LINES_MAX} lines, got {count}")
+        return
+    size_bytes = sum(len(line.encode(errors="replace")) for line in spec.each)
+    found.size(f"{at}.each", size_bytes, arguments.BYTES_MAX)
+    if not spec.is_indexed:
+        found.forbidden(f"{at}.each", "is allowed only with completionMode: Indexed")
+    elif spec.completions != count:
+        message = f"expected {count}, the number of lines in `each`"
+        found.bad(f"{at}.completions", message, "leave it out")
+    for n, line in enumerate(spec.each if size_bytes <= arguments.BYTES_MAX else ()):
+        found.check(f"{at}.each[{n}]", arguments.problem(line), line)
+
+
+def _retry(found: Findings, at: str, spec: JobSpec, retry: JobRetry) -> None:
+    found.required(f"{at}.of", retry.of, _name_problem)
+    if retry.folder is not None and not _FOLDER.fullmatch(retry.folder):
+        problem = "expected the name of one folder, such as fit-0112-0912-7f3a"
+        found.check(f"{at}.folder", problem, retry.folder)
+    try:
+        if not indexset.parse(retry.indexes, 1 if spec.completions is None else spec.completions):
+            found.missing(f"{at}.indexes")
+    except ValueError as error:
+        found.check(f"{at}.indexes", str(error), retry.indexes)
 
 
 def _indexes(found: Findings, at: str, spec: JobSpec, name: str) -> None:

@@ -35,7 +35,7 @@ from attrs import evolve
 from edgek.api import indexset
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.job import UID_LABELS, Job, JobSpec, JobStatus
+from edgek.api.kinds.job import UID_LABELS, Job, JobSpec, JobStatus, indexes_of
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, get_condition, set_condition
 from edgek.api.pod import Pod
@@ -266,20 +266,21 @@ class _Pass:
         spec, record = self.spec, self.record
         succeeded, abandoned = _succeeded(spec, record), _abandoned(spec, record).bit_count()
         limit, ended = spec.backoff_limit or 0, succeeded.bit_count() + abandoned
+        total = _slots(spec).bit_count()
         if record.failed > limit or self._restarts() >= max(limit, 1):
             return self._failure("BackoffLimitExceeded", "Job has reached its backoff limit")
         if deadline and self._is_past_deadline():
             return self._failure("DeadlineExceeded", "Job was active for longer than its deadline")
         if spec.max_failed_indexes is not None and abandoned > spec.max_failed_indexes:
             return self._failure("MaxFailedIndexesExceeded", "Job has too many failed indexes")
-        if abandoned and ended >= (spec.completions or 0):
+        if abandoned and ended >= total:
             return self._failure("FailedIndexes", "Job has failed indexes")
         for n, rule in enumerate(spec.success_policy.rules if spec.success_policy else ()):
             among = indexset.parse(rule.succeeded_indexes) if rule.succeeded_indexes else succeeded
             if (succeeded & among).bit_count() >= (rule.succeeded_count or among.bit_count()):
                 return JobVerdict(self.now, True, "SuccessPolicy", f"Matched rules at index {n}")
         drained = bool(succeeded) and not self._holders()
-        if drained if spec.completions is None else ended >= spec.completions:
+        if drained if spec.completions is None else ended >= total:
             message = "Reached expected number of succeeded pods"
             return JobVerdict(self.now, True, "CompletionsReached", message)
         return None
@@ -493,7 +494,7 @@ class _Pass:
 
 def _slots(spec: JobSpec) -> int:
     """Return the set of all slots. A work queue has as many as it may ever use."""
-    return indexset.below(REPLICAS_MAX if spec.completions is None else spec.completions)
+    return indexset.below(REPLICAS_MAX) if spec.completions is None else indexes_of(spec)
 
 
 def _succeeded(spec: JobSpec, record: JobRecord) -> int:

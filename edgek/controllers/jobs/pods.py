@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from attrs import evolve
 
+from edgek.api import arguments
 from edgek.api.container import Container, EnvVar
 from edgek.api.indexset import INDEXES_MAX
 from edgek.api.kinds import pod_state as podstate
@@ -24,6 +25,7 @@ from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
 from edgek.controllers.runtime.writes import controller_of, edit, number_in, with_finalizer
+from edgek.host.mounts.variables.expansion import literal
 
 SLOT = "edgek.dev/completion"  # annotation: which completion the pod works on
 FAILURES = "batch.kubernetes.io/job-index-failure-count"  # earlier failures in its slot
@@ -53,6 +55,10 @@ def new_pod(job: Job, slot: int, failures: int, number: int, me: str, snapshot: 
             init_containers=tuple(_with_index(c, slot) for c in spec.init_containers),
         )
         stem = stem[: NAME_CHARS_MAX - _SUFFIX_CHARS - len(f"-{slot}")] + f"-{slot}"
+    if job.spec.each:
+        first, *others = spec.containers
+        own = map(literal, arguments.split(job.spec.each[slot]))
+        spec = evolve(spec, containers=(evolve(first, args=(*first.args, *own)), *others))
     name = child_name(stem, uid, number, me)
     if spec.results is not None:
         folder = f"{job_folder(job)}/{slot if job.spec.is_indexed else name}"
