@@ -19,8 +19,8 @@ import json
 import os
 import struct
 import sys
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import IO, Any
 
 VERSION = 5  # in the offer and in `commit`
 OLDEST_VERSION = 4  # that of 2026.12.6; an offer of a lower one is refused
@@ -57,9 +57,13 @@ def frame(is_message: bool, data: bytes) -> bytes:
 
 
 class Wire:
-    """A worker's stdin and stdout."""
+    """A worker's stdin and stdout, or else a buffered `source` and a function that writes."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, source: IO[bytes] | None = None, write: Callable[[bytes], int] | None = None
+    ) -> None:
+        self._source = source
+        self._write_some = write or (lambda data: os.write(1, data))
         self._queued = bytearray()
 
     def send(self, do: str, **fields: Any) -> None:
@@ -102,17 +106,18 @@ class Wire:
             yield data
 
     def _write(self, frames: bytes) -> None:
-        """Write whole frames to stdout."""
+        """Write whole frames."""
         while frames:
-            frames = frames[os.write(1, frames) :]
+            frames = frames[self._write_some(frames) :]
 
     def _read(self, is_message: bool) -> bytes:
         """Return the next frame's data. Raises Failed if it is incomplete or of the wrong kind."""
-        head = sys.stdin.buffer.read(HEAD.size)
+        source = self._source or sys.stdin.buffer
+        head = source.read(HEAD.size)
         if len(head) == HEAD.size:
             kind, length = HEAD.unpack(head)
             if kind == is_message and length <= FRAME_BYTES_MAX:
-                data = sys.stdin.buffer.read(length)
+                data = source.read(length)
                 if len(data) == length:
                     return data
         raise Failed("the stream from the other side broke off", "try again")
