@@ -57,14 +57,17 @@ class Results:
         source: str,
         logs: Mapping[str, AsyncIterable[bytes]],
         on_accepted: Callable[[], None] = lambda: None,
+        texts: Mapping[str, bytes] | None = None,
     ) -> str:
-        """Try once to copy the directory `source`, which may be "", and each container's log.
+        """Try once to copy the directory `source`, which may be "", each container's log, and the
+        further files `texts`.
         Return the names of what is skipped, once `folder` is whole and synced in the claim."""
         volume = self._volume_of(pod)
         node = volume.node() or self._me
         if node in self._context.snapshot.presence.away:
             raise Unavailable(f"node {node}, which has the claim, is unreachable")
-        async with self._senders, await self._start("send", source=source) as session:
+        job = {"source": source, "mounts": _mounts_of(pod)}
+        async with self._senders, await self._start("send", **job) as session:
             worker = relay.Worker(session)
             frames = relay.Frames(worker, "read the results")
             with _progressing() as progress:
@@ -72,8 +75,11 @@ class Results:
                     for container, log in logs.items():
                         await worker.send(wire.message("log", container=container))
                         async for text in log:
-                            for at in range(0, len(text), CHUNK_BYTES):
-                                await worker.send(wire.frame(False, text[at : at + CHUNK_BYTES]))
+                            await _send_data(worker, text)
+                        await worker.send(wire.frame(False, b""))
+                    for name, text in (texts or {}).items():
+                        await worker.send(wire.message("text", name=name))
+                        await _send_data(worker, text)
                         await worker.send(wire.frame(False, b""))
                     await worker.send(wire.message("begin"))
                 while (found := await frames.message())["do"] == "progress":
@@ -255,6 +261,22 @@ class Results:
         return await self._copies.workers.start_program(
             [*python_module(_WORKER), json.dumps({"do": do, **job})]
         )
+
+
+async def _send_data(worker: relay.Worker, data: bytes) -> None:
+    for at in range(0, len(data), CHUNK_BYTES):
+        await worker.send(wire.frame(False, data[at : at + CHUNK_BYTES]))
+
+
+def _mounts_of(pod: Pod) -> dict[str, str]:
+    """Return each path at which a container sees the results, with its subPath."""
+    assert pod.spec.results is not None
+    return {
+        mount.mount_path: mount.sub_path or ""
+        for container in pod.spec.every_container
+        for mount in container.volume_mounts
+        if mount.name == pod.spec.results.volume and not mount.sub_path_expr
+    }
 
 
 def _may_send(pod: Pod) -> bool:

@@ -1,10 +1,11 @@
 """The workers that copy a pod's results into a claim, as root in Podman's user namespace.
 
-They use the frames of `wire.py`. The sender hears a `log` and its run for each container, then
-`begin`, and answers with its `offer`. The receiver answers `begin` with `have`, the digests of the
-blocks that an earlier attempt left, and `listed`. The sender then sends a run of records, each a
-line of JSON and `bytes` of data, and `commit`. A "file" is followed by a record for each block,
-without data if the receiver has that block or it is a hole.
+They use the frames of `wire.py`. The sender hears a `log` and its run for each container, a `text`
+and its run for each other file to add, then `begin`, and answers with its `offer`. The receiver
+answers `begin` with `have`, the digests of the blocks that an earlier attempt left, and `listed`.
+The sender then sends a run of records, each a line of JSON and `bytes` of data, and `commit`. A
+"file" is followed by a record for each block, without data if the receiver has that block or it is
+a hole.
 
 The receiver asks for each frame with `next`, and changes the claim only between a frame and its own
 following message. That lets its agent pause it. Other pods may change the claim at any moment, so
@@ -14,6 +15,7 @@ files are found as in `files/lookup.py`.
 from __future__ import annotations
 
 import errno
+import functools
 import hashlib
 import io
 import itertools
@@ -22,10 +24,10 @@ import os
 import stat
 import sys
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import IO
+from typing import NamedTuple
 
 from edgek.storage.files.lookup import located
 from edgek.storage.files.records import Record
@@ -35,6 +37,8 @@ from edgek.storage.trees import limit
 from edgek.storage.trees.by_descriptor import Found, opened, remove_tree, status_of, walk
 from edgek.storage.trees.errors import Refused, shortened
 from edgek.storage.worker import host
+from edgek.storage.worker.blocks import next_data
+from edgek.storage.worker.result_links import inner_target, is_inside
 from edgek.storage.worker.wire import CHUNK_BYTES, Failed, Wire
 from edgek.util import atomic
 from edgek.util.humanize import binary_size, first_few
@@ -45,15 +49,69 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _TYPES = {"file": stat.S_IFREG, "directory": stat.S_IFDIR, "link": stat.S_IFLNK}
 _CHANGED = "another program changed the unfinished copy"
 
-Piece = tuple[Record, bytes]
+
+class Piece(NamedTuple):
+    """A record of the stream, with its data."""
+
+    record: Record
+    data: bytes = b""
+
+    def encoded(self) -> bytes:
+        return json.dumps({**self.record, "bytes": len(self.data)}).encode() + b"\n" + self.data
+
+
+class Hole(NamedTuple):
+    """A block of zeros that was not read."""
+
+    size: int
+
+
+class Unsent:
+    """Stands for a block that is right without a write: the receiver has it, or leaves a hole."""
+
+    def encoded(self) -> bytes:
+        return b'{"bytes": 0}\n'
+
+
+class Result(NamedTuple):
+    """A file, folder or link that is copied."""
+
+    found: Found
+    target: str = ""  # of a link, as it is written in the claim
 
 
 class Full(Failed):
     """The results do not fit."""
 
 
-def _digest(block: bytes) -> str:
+def _digest(block: bytes | Hole) -> str:
+    if isinstance(block, Hole):
+        return _digest_of_zeros(block.size)
     return hashlib.sha256(block).hexdigest()[:32]
+
+
+@functools.lru_cache(maxsize=2)
+def _digest_of_zeros(size: int) -> str:
+    return _digest(bytes(size))
+
+
+def _read_blocks(found: Found) -> Iterator[bytes | Hole]:
+    """Yield the blocks of a regular file, without reading its holes."""
+    size, data_at = found.status.st_size, -1
+    with open(f"/proc/self/fd/{found.fd}", "rb", buffering=0) as file:
+        for at in range(0, size, CHUNK_BYTES):
+            length = min(CHUNK_BYTES, size - at)
+            if data_at < at:
+                data_at = next_data(file.fileno(), at, size)
+            if data_at >= at + length:
+                yield Hole(length)
+                continue
+            block = os.pread(file.fileno(), length, at)
+            if len(block) != length:
+                raise Failed(f"{found.path!r} changed during the copy", "")
+            yield block
+        if os.fstat(file.fileno()).st_size < size:  # Its lost end would pass for a hole.
+            raise Failed(f"{found.path!r} changed during the copy", "")
 
 
 def _check_length(path: str) -> None:
@@ -63,25 +121,20 @@ def _check_length(path: str) -> None:
         raise Failed(f"{shortened(path)!r}: {limit.PROBLEM}; {remedy}", "")
 
 
-def _is_inside(path: str, target: str) -> bool:
-    """Return whether a link stays in its tree. A ".." after a name could follow another link."""
-    names = list(itertools.dropwhile("..".__eq__, target.split("/")))
-    climbs = target.count("/") + 1 - len(names)
-    return not target.startswith("/") and ".." not in names and climbs <= path.count("/")
-
-
 # --- the sender ---------------------------------------------------------------------------------
 
 
-def send(wire: Wire, source: str) -> None:
-    """Send the files of the folder `source`, if there is one, and the logs beside them."""
+def send(wire: Wire, source: str, mounts: Mapping[str, str]) -> None:
+    """Send the files of the folder `source`, if there is one, and the texts beside them.
+    `mounts` has each path at which a container saw that folder, with its subPath."""
     texts = {}
-    while (message := wire.receive())["do"] == "log":
-        texts[f"{message['container']}.log"] = b"".join(wire.chunks())
+    while (message := wire.receive())["do"] in ("log", "text"):
+        name = f"{message['container']}.log" if message["do"] == "log" else message["name"]
+        texts[name] = b"".join(wire.chunks())
     skipped = list[str]()
     size = 0
-    for count, found in enumerate(_entries(source, skipped), 1):
-        size += used_bytes(found.status) + ENTRY_BYTES
+    for count, result in enumerate(_results(source, mounts, skipped), 1):
+        size += used_bytes(result.found.status) + ENTRY_BYTES
         if not count % REPORT_EVERY:
             wire.send("progress")
     if skipped:
@@ -94,8 +147,8 @@ def send(wire: Wire, source: str) -> None:
         if message["do"] == "have":
             have[message["path"]] += message["digests"]
     frame = bytearray()
-    for number, (record, data) in enumerate(_pieces(source, texts, have), 1):
-        frame += json.dumps({**record, "bytes": len(data)}).encode() + b"\n" + data
+    for number, piece in enumerate(_pieces(source, mounts, texts, have), 1):
+        frame += piece.encoded()
         if len(frame) > 2 * CHUNK_BYTES or not number % REPORT_EVERY:
             wire.write(bytes(frame))
             frame.clear()
@@ -106,60 +159,61 @@ def send(wire: Wire, source: str) -> None:
         wire.receive()
 
 
-def _entries(source: str, skipped: list[str]) -> Iterator[Found]:
-    """Like `walk`, for what is copied. All else is named in `skipped`."""
-
-    def leave(found: Found) -> None:
-        status = found.status
-        if stat.S_ISDIR(status.st_mode) and status.st_dev != os.fstat(found.directory).st_dev:
-            skipped.append(f"{found.path!r} is another file system")
-
+def _results(source: str, mounts: Mapping[str, str], skipped: list[str]) -> Iterator[Result]:
+    """Yield what is copied. All else is named in `skipped`."""
     if not source:
         return
     with opened(source, _DIRECTORY) as top:
-        for found in itertools.islice(walk(top, ".", ".", leave=leave), 1, None):
+        # A subvolume that the pod has made looks like a mount.
+        for found in itertools.islice(walk(top, ".", ".", crosses_mounts=True), 1, None):
             kind, path = stat.S_IFMT(found.status.st_mode), found.path
             _check_length(path)
-            if kind == stat.S_IFLNK and not _is_inside(
-                path, to := os.readlink("", dir_fd=found.fd)
-            ):
-                skipped.append(f"{path!r} is a link to {to!r}, which may lead outside")
+            if kind == stat.S_IFLNK:
+                written = os.readlink("", dir_fd=found.fd)
+                if target := inner_target(top, path, written, mounts):
+                    yield Result(found, target)
+                else:
+                    skipped.append(f"{path!r} is a link to {written!r}, which leads outside")
             elif kind in _TYPES.values():
-                yield found
+                yield Result(found)
             else:
                 skipped.append(f"{path!r} is a device, a pipe or a socket")
 
 
-def _pieces(source: str, texts: dict[str, bytes], have: dict[str, list[str]]) -> Iterator[Piece]:
+def _pieces(
+    source: str, mounts: Mapping[str, str], texts: dict[str, bytes], have: dict[str, list[str]]
+) -> Iterator[Piece | Unsent]:
     """Yield the records of the results, and those of the texts under names that no result has."""
-    for found in _entries(source, []):
-        fd, status, path = found.fd, found.status, found.path
+    for found, target in _results(source, mounts, []):
+        status, path = found.status, found.path
         if stat.S_ISDIR(status.st_mode):
-            yield {"op": "directory", "path": path}, b""
+            yield Piece({"op": "directory", "path": path})
         elif stat.S_ISLNK(status.st_mode):
-            yield {"op": "link", "path": path, "target": os.readlink("", dir_fd=fd)}, b""
+            yield Piece({"op": "link", "path": path, "target": target})
         else:
             about = {"path": path, "size": status.st_size, "mtime": status.st_mtime_ns}
-            with open(f"/proc/self/fd/{fd}", "rb") as file:
-                yield from _blocks(about | {"executable": status.st_mode & 0o111}, file, have[path])
+            yield Piece({"op": "file", **about, "executable": status.st_mode & 0o111})
+            yield from _block_pieces(_read_blocks(found), have.get(path, []))
     for name, text in texts.items():
         stem, extension = os.path.splitext(name)
         names = itertools.chain([name], (f"{stem}.{n}{extension}" for n in itertools.count(1)))
         path = next(n for n in names if not (source and os.path.lexists(f"{source}/{n}")))
-        yield from _blocks({"path": path, "size": len(text)}, io.BytesIO(text), have[path])
+        yield Piece({"op": "file", "path": path, "size": len(text)})
+        blocks = (text[at : at + CHUNK_BYTES] for at in range(0, len(text), CHUNK_BYTES))
+        yield from _block_pieces(blocks, have.get(path, []))
 
 
-def _blocks(about: Record, file: IO[bytes], digests: list[str]) -> Iterator[Piece]:
-    """Yield a file's record, and one for each block."""
-    yield {"op": "file", **about}, b""
-    for index, at in enumerate(range(0, about["size"], CHUNK_BYTES)):
-        block = file.read(CHUNK_BYTES)
-        if len(block) != min(CHUNK_BYTES, about["size"] - at):
-            raise Failed(f"{about['path']!r} changed during the copy", "")
+def _block_pieces(blocks: Iterable[bytes | Hole], digests: list[str]) -> Iterator[Piece | Unsent]:
+    """Yield a piece for each block of a file, of which the receiver has those with `digests`."""
+    for index, block in enumerate(blocks):
         if index < len(digests):
-            yield {}, b"" if _digest(block) == digests[index] else block
+            is_right = _digest(block) == digests[index]
         else:
-            yield {}, b"" if block == bytes(len(block)) else block
+            is_right = isinstance(block, Hole) or block == bytes(len(block))
+        if is_right:
+            yield Unsent()
+        else:
+            yield Piece({}, bytes(block.size) if isinstance(block, Hole) else block)
 
 
 # --- the receiver -------------------------------------------------------------------------------
@@ -278,13 +332,12 @@ class Receiver:
     def _list(self, hidden: int) -> None:
         """Send the digests of what is there. Sizes and times prove nothing after a power cut."""
         for found in walk(hidden, ".", "."):
-            fd, status, path = found.fd, found.status, found.path
+            status, path = found.status, found.path
             if stat.S_ISREG(status.st_mode) and status.st_nlink == 1:
                 self._kept[path] = status
-                with open(f"/proc/self/fd/{fd}", "rb") as file:
-                    digests = map(_digest, iter(lambda: file.read(CHUNK_BYTES), b""))
-                    while some := list(itertools.islice(digests, REPORT_EVERY)):
-                        self._wire.send("have", path=path, digests=some)
+                digests = map(_digest, _read_blocks(found))
+                while some := list(itertools.islice(digests, REPORT_EVERY)):
+                    self._wire.send("have", path=path, digests=some)
         self._wire.send("listed")
 
     def _pieces(self) -> Iterator[Piece]:
@@ -293,7 +346,7 @@ class Receiver:
             self._require_room(0)  # Other programs write to the disk too.
             stream = io.BytesIO(frame)
             for record in map(json.loads, stream):
-                yield record, stream.read(record["bytes"])
+                yield Piece(record, stream.read(record["bytes"]))
             self._wire.send("next")
 
     def _write(self, record: Record, parent: int, name: str, pieces: Iterator[Piece]) -> None:
@@ -307,7 +360,7 @@ class Receiver:
                 self._make(stack, parent, name)
                 return
             if record["op"] == "link":
-                if not _is_inside(os.path.normpath(path), record["target"]):
+                if not is_inside(os.path.normpath(path), record["target"]):
                     raise Failed(f"the link {path!r} may lead outside", "")
                 os.symlink(record["target"], name, dir_fd=parent)
                 return
@@ -316,7 +369,7 @@ class Receiver:
             if kept and not os.path.samestat(kept, os.fstat(fd)):
                 raise Failed(_CHANGED, "")
             for at in range(0, record["size"], CHUNK_BYTES):
-                _, block = next(pieces)
+                block = next(pieces).data
                 written = 0
                 while written < len(block):
                     written += os.pwrite(fd, block[written:], at + written)
@@ -341,7 +394,7 @@ def work(wire: Wire, job: Record) -> Record | None:
     """Do a job, and return its failure."""
     try:
         if job["do"] == "send":
-            send(wire, job["source"])
+            send(wire, job["source"], job["mounts"])
         wire.receive()
         with opened(job["root"], os.O_RDONLY | os.O_DIRECTORY) as top:
             if job["do"] == "receive":

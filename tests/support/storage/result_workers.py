@@ -22,6 +22,8 @@ class Copy:
     def __init__(self, source, claim, uid="pod-1", folder="fit/0", logs=LOGS):
         self.source, self.claim, self.logs = source, claim, logs
         self.job = {"uid": uid, "folder": folder, "promised": 0, "reserve": (0.15, 1 << 30)}
+        self.texts, self.mounts = {}, {"/out": ""}
+        self.workers = []  # the processes of the last run
         self.trees = {}  # for the job "send" or "receive", the folder of another version's code
         self.hidden, self.folder = claim / results.INCOMING / uid, claim / folder
 
@@ -29,7 +31,12 @@ class Copy:
         """Return whether the receiver has said "done". `before` is called before it gets each of
         the sender's frames, with that frame's number and message."""
         self.stream, self.failure = b"", None
-        with self._started(do="send", source=str(self.source)) as sender, suppress(Cut):
+        job = {"do": "send", "source": str(self.source), "mounts": self.mounts}
+        with self._started(**job) as sender, suppress(Cut):
+            self.workers = [sender]
+            for name, text in self.texts.items():
+                say(sender, wire.message("text", name=name))
+                say(sender, wire.frame(False, text) + wire.frame(False, b""))
             for container, text in self.logs.items():
                 say(sender, wire.message("log", container=container))
                 say(sender, wire.frame(False, text) * bool(text) + wire.frame(False, b""))
@@ -43,6 +50,7 @@ class Copy:
         """Give a receiver the frames `sent`, and pass its other messages to `answer`."""
         self.stream, steps = b"", enumerate(sent)
         with self._started(do="receive", root=str(self.claim), size=size, **self.job) as receiver:
+            self.workers.append(receiver)
             say(receiver, wire.message("begin"))
             for message, frame in frames(receiver.stdout):
                 if message["do"] == "done":

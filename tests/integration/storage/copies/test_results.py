@@ -6,6 +6,7 @@ import os
 import shutil
 import socket
 import stat
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -110,6 +111,53 @@ def test_what_could_lead_outside_is_skipped_and_named(copy, monkeypatch):
     assert copy.offer["skipped"].endswith(" and 3 more")
 
 
+INNER_LINKS = {  # each with its target in the pod, and in the claim
+    "s/dot": ("./../f", "../f"),
+    "s/absolute": ("/out/f", "../f"),
+    "s/top": ("/out", ".."),
+    "back": ("s/t/../../f", "f"),
+    "around": ("../out/f", "f"),
+    "deep": ("/out/s/t/", "s/t"),
+    "through": ("deep/../g", "s/g"),
+    "s/t/part": ("/mnt/part/g", "../g"),
+}
+
+
+@pytest.mark.parametrize("receiver", ["this", *release.since(release.LEVEL_7)])
+def test_links_that_stay_inside_arrive_however_they_are_written(copy, tmp_path, receiver):
+    if receiver != "this":
+        release.export(receiver, tmp_path)
+        copy.trees = {"receive": tmp_path}
+    for name in ("f", "s/g", "s/t/h"):
+        write(copy, name, 10)
+    expected = tree(copy.source) | {name: to for name, (_, to) in INNER_LINKS.items()}
+    outward = {"a": "/outer/f", "b": "/out/../etc", "c": "c/../f", "d": "s/top/../f"}
+    for name, target in ({name: to for name, (to, _) in INNER_LINKS.items()} | outward).items():
+        os.symlink(target, copy.source / name)
+    copy.mounts = {"/out/": "", "/mnt/part": "s"}
+    copy.texts = {"run.info": b"{}"}
+
+    assert copy.run()
+
+    found = tree(copy.folder)
+    assert [line[1] for line in found.pop("skipped.txt").decode().splitlines()] == [*outward]
+    assert found == expected | LOG | copy.texts
+
+
+def test_files_on_another_file_system_arrive(copy, tmp_path):
+    if reason := disks.lacking():
+        pytest.skip(reason)
+    (copy.source / "subvolume").mkdir()
+    inner = disks.Disk(copy.source / "subvolume", tmp_path / "inner.img")
+    inner.create(32 * MB)
+    try:
+        write(copy, "subvolume/file", 10)
+        assert copy.run()
+        expect_whole(copy)
+    finally:
+        inner.remove()
+
+
 def test_a_deep_tree_arrives_whole(copy):
     write(copy, "d/" * 300 + "file", 1)
 
@@ -127,13 +175,16 @@ def test_a_path_that_would_stop_the_claims_copies_fails_the_copy(copy):
     assert not copy.folder.exists()
 
 
-def test_a_result_keeps_the_name_of_the_log(copy):
+def test_a_result_keeps_the_name_of_the_log_or_of_a_text(copy):
     write(copy, "main.log", 10)
     (copy.source / "main.1.log").symlink_to("main.log")
+    write(copy, "run.info", 10)
+    copy.texts = {"run.info": b"{}"}
 
     assert copy.run()
 
-    assert tree(copy.folder) == tree(copy.source) | {"main.2.log": LOGS["main"]}
+    added = {"main.2.log": LOGS["main"], "run.1.info": b"{}"}
+    assert tree(copy.folder) == tree(copy.source) | added
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="it gives files to other users")
@@ -167,11 +218,35 @@ def test_holes_take_no_room(copy, disk):
     assert len(copy.stream) < MB
 
 
+def test_neither_side_reads_holes_also_when_the_copy_resumes(copy):
+    with (copy.source / "sparse").open("wb") as file:
+        file.seek(1024 * MB + 5)
+        file.write(b"middle")
+        file.truncate(2048 * MB + 7)
+    read = []
+
+    def count():
+        read.extend(int(Path(f"/proc/{w.pid}/io").read_text().split()[1]) for w in copy.workers)
+
+    assert not copy.run(at("commit", lambda: count() or cut()))
+    with (copy.hidden / "sparse").open("r+b") as file:
+        file.write(b"torn")
+    assert copy.run(at("commit", count))
+
+    assert len(read) == 4
+    assert max(read) < 30 * MB
+    with (copy.folder / "sparse").open("rb") as file:
+        assert file.read(4) == bytes(4)
+        assert os.pread(file.fileno(), 8, 1024 * MB + 4) == b"\0middle\0"
+        assert file.seek(0, os.SEEK_END) == 2048 * MB + 7
+
+
 @pytest.mark.parametrize("when", ["before", 1, "commit"])
 def test_the_first_to_arrive_wins_and_the_other_leaves_nothing(copy, tmp_path, when):
     write(copy, "result", 2 * MB)
     (tmp_path / "outside" / "result").write_text("first")
     first = Copy(tmp_path / "outside", copy.claim, uid="pod-2")
+    copy.texts = {"run.info": b"of a retry"}
     if when == "before":
         assert not copy.run(at(1, cut))
         assert first.run()
