@@ -129,7 +129,8 @@ class ResultsCopy:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._show_resumed, accepted)
             try:
-                await results_copy.copy(self._state, self._deps, folder, accepted.set)
+                pod = evolve(self._state.pod, status=self._final or self._state.pod.status)
+                await results_copy.copy(pod, self._deps, folder, accepted.set)
                 return True
             except results.NoRoom as error:
                 self._show(results.NO_ROOM, str(error))

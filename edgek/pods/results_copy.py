@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 
+from edgek.api.pod import Pod
 from edgek.api.results import pod_folder
 from edgek.host.mounts.prepare import empty_dir
+from edgek.pods import run_info
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.logs import reader, rotation
-from edgek.pods.state import PodState
 
 LOG_CUT = b"[edgek: the start of this log is lost, because its host keeps only the newest part]\n"
 
 
-async def copy(
-    state: PodState, deps: Dependencies, folder: str, on_accepted: Callable[[], None]
-) -> None:
-    """Try once, and return when `folder` is whole and synced in the claim. Raises EdgekError."""
-    pod, state_dir = state.pod, deps.config.state_dir
+async def copy(pod: Pod, deps: Dependencies, folder: str, on_accepted: Callable[[], None]) -> None:
+    """Try once, and return when `folder` is whole and synced in the claim. Raises EdgekError.
+    `pod` has its final status, which may not be stored yet."""
+    state_dir = deps.config.state_dir
     uid = pod.metadata.uid or ""
     assert pod.spec.results is not None
 
@@ -36,5 +36,6 @@ async def copy(
     files = str(source) if has_files else ""
     logs = {c.name: log_of(c.name) for c in (*pod.spec.init_containers, *pod.spec.containers)}
     storage = deps.claims.volumes.get().results
-    if skipped := await storage.send(pod, folder, files, logs, on_accepted):
+    texts = {run_info.NAME: run_info.text_of(pod)}
+    if skipped := await storage.send(pod, folder, files, logs, on_accepted, texts):
         deps.events.emit(pod, "Warning", "ResultsSkipped", f"Not copied: {skipped}")

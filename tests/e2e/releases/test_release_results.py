@@ -65,7 +65,8 @@ def test_results_and_checks_work_in_both_directions_and_after_the_upgrade(releas
             node.run(command(checkout), "protect", "--check", timeout=WAIT_S)
         for node in (new, old):
             check = node.json("get", "volumereplica/results")["status"]["check"]
-            assert (check["files"], check.get("differing")) == (12, None), "6 rows and 6 logs"
+            files = 6 + 6 + 2  # rows, logs, and edgek-run.info of the two pods on the new host
+            assert (check["files"], check.get("differing")) == (files, None)
             until(lambda n=node: " ok" in n.edgek("members"), "the path is probed", WAIT_S)
 
         assert [level_in_use(node) for node in (new, old)] == [LEVEL_MIN] * 2

@@ -68,7 +68,13 @@ def test_results_outlast_a_power_cut_and_are_read_at_night():
         (crashed,) = pods_of(server, "crash")
         failed = crashed["spec"]["results"]["folder"].partition("/")[0]
         fit = pods_of(server, "fit")[0]["spec"]["results"]["folder"].partition("/")[0]
-        assert files_in(server, "results") == {
+        files = files_in(server, "results")
+        folders = (f"{fit}/0", f"{fit}/1", f"{failed}/failed-{crashed['metadata']['name']}")
+        runs = [json.loads(files.pop(f"{folder}/edgek-run.info")) for folder in folders]
+        assert [run["job"] for run in runs] == ["fit", "fit", "crash"]
+        ran = crashed["status"]["containerStatuses"][0]["imageID"]
+        assert {run["containers"][0]["imageID"] for run in runs} == {ran}
+        assert files == {
             f"{fit}/0/value": "0\n",
             f"{fit}/0/c.log": "fit 0\n",
             f"{fit}/1/value": "1\n",
@@ -82,4 +88,6 @@ def test_results_outlast_a_power_cut_and_are_read_at_night():
         assert [pod["metadata"]["uid"] for pod in pods_of(server, "slow")] == [
             waiting["metadata"]["uid"]
         ]
-        assert sorted(files_in(server, "late").values()) == ["0\n", "fit 0\n"]
+        late = {name.rpartition("/")[2]: text for name, text in files_in(server, "late").items()}
+        assert json.loads(late.pop("edgek-run.info"))["containers"][0]["imageID"] == ran
+        assert late == {"value": "0\n", "c.log": "fit 0\n"}

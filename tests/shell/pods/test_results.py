@@ -22,9 +22,10 @@ class Claim:
         self.refusal = Unavailable("its host is off", hint="try again")
         self.folders = []
 
-    async def copy(self, state, deps, folder, on_accepted):
-        assert not state.running_ids()
-        assert empty_dir(deps.config, state.uid, "out").is_dir()
+    async def copy(self, pod, deps, folder, on_accepted):
+        assert not any(c.state.running for c in pod.status.container_statuses)
+        assert all(c.image_id for c in pod.status.container_statuses)
+        assert empty_dir(deps.config, pod.metadata.uid, "out").is_dir()
         await trio.lowlevel.checkpoint()
         if self.refusal:
             raise self.refusal
@@ -96,7 +97,7 @@ async def test_a_full_disk_is_no_longer_told_once_the_files_arrive(
 ):
     accepted_at = []
 
-    async def copy(state, deps, folder, on_accepted):
+    async def copy(pod, deps, folder, on_accepted):
         accepted_at.append(trio.current_time())
         on_accepted()
         await trio.sleep_forever()
@@ -171,13 +172,13 @@ async def test_a_deletion_ends_the_copy_before_it_removes_the_files(
 ):
     had_files = []
 
-    async def copy(state, deps, folder, on_accepted):
+    async def copy(pod, deps, folder, on_accepted):
         try:
             await trio.sleep_forever()
         finally:
             with trio.CancelScope(shield=True):
                 await trio.sleep(10)
-            had_files.append(empty_dir(deps.config, state.uid, "out").is_dir())
+            had_files.append(empty_dir(deps.config, pod.metadata.uid, "out").is_dir())
 
     monkeypatch.setattr(results_copy, "copy", copy)
     rig = await started(tmp_path, nursery)

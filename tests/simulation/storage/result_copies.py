@@ -36,7 +36,7 @@ from edgek.cluster.store.api import PutStatus
 from edgek.errors import EdgekError
 from edgek.host.mounts.prepare import empty_dir
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
-from edgek.pods import results_copy
+from edgek.pods import results_copy, run_info
 from edgek.pods.logs.reader import log_path
 from edgek.storage.layout.on_disk import INCOMING
 from edgek.storage.programs import python_module
@@ -122,7 +122,7 @@ class ResultCopies:
         while (now := agent.snapshot.find(pod.key)) and not podstate.is_deleting(now):
             try:
                 if not self.is_held:
-                    await results_copy.copy(SimpleNamespace(pod=pod), deps, folder, lambda: None)
+                    await results_copy.copy(pod, deps, folder, lambda: None)
                     self._note_arrival(agent, pod, folder)
                     outcome = Condition(type=results.COPIED, status="True", reason=phase)
                     break
@@ -142,7 +142,8 @@ class ResultCopies:
         for path, text in (written | {log: f"2026-01-01T00:00:00Z stdout F {uid}\n"}).items():
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
-        self.made.setdefault(folder, []).append(files | {f"{container}.log": f"{uid}\n"})
+        added = {f"{container}.log": f"{uid}\n", run_info.NAME: run_info.text_of(pod).decode()}
+        self.made.setdefault(folder, []).append(files | added)
 
     # --- the checks ------------------------------------------------------------------------------
 
