@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 INDEXES_MAX = 100_000
+FAILED_INDEXES_MAX = 10_000  # Each index that has failed takes room in the Job's record.
 _INTERVAL = re.compile(r"([0-9]{1,6})(?:-([0-9]{1,6}))?")
 
 

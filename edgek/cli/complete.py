@@ -43,6 +43,11 @@ def pods(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[st
     return [name for name in _names(ctx, "pods") if name.startswith(incomplete)]
 
 
+def jobs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    names = (f"job/{name}" for name in _names(ctx, "jobs"))
+    return [name for name in names if name.startswith(incomplete)]
+
+
 def nodes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     return [name for name in _names(ctx, "nodes") if name.startswith(incomplete)]
 

@@ -25,6 +25,7 @@ SECTIONS = {
         "delete": ("objects.delete:delete", "Delete objects"),
         "create": ("objects.creating.create:create", "Create objects from options or manifests"),
         "run": ("objects.creating.run:run", "Run an image in a new pod"),
+        "retry": ("objects.creating.retry:retry", "Run the failed indexes of a Job again"),
         "expose": (
             "objects.creating.expose:expose",
             "Create a Service or an Ingress for existing pods",

@@ -36,7 +36,6 @@ NAME_LABELS = ("batch.kubernetes.io/job-name", "job-name")
 UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"  # a pod's label and annotation
 RULES_MAX = 20  # of a policy, as in Kubernetes
-FAILED_INDEXES_MAX = 10_000  # Each index that has failed takes room in the Job's record.
 _FOLDER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 _IMMUTABLE = (
     "selector",
@@ -270,10 +269,10 @@ def validate_spec(found: Findings, at: str, spec: JobSpec, name: str) -> None:
 
 def _completions_max(spec: JobSpec) -> int:
     may_fail = spec.max_failed_indexes
-    is_bounded = may_fail is not None and may_fail <= FAILED_INDEXES_MAX
+    is_bounded = may_fail is not None and may_fail <= indexset.FAILED_INDEXES_MAX
     if spec.backoff_limit_per_index is None or is_bounded:
         return indexset.INDEXES_MAX
-    return FAILED_INDEXES_MAX
+    return indexset.FAILED_INDEXES_MAX
 
 
 def _each(found: Findings, at: str, spec: JobSpec) -> None:

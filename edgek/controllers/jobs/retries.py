@@ -6,16 +6,25 @@ them apart from an earlier Job of the same name. A retry that has been deleted n
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
 from functools import reduce
+from itertools import count
 from operator import or_
 
+from attrs import evolve
+
+from edgek.api import indexset
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.job import Job, indexes_of
+from edgek.api.kinds.job import Job, JobRetry, indexes_of
+from edgek.api.machinery.rules import LABEL_CHARS_MAX
+from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
 from edgek.api.results import is_copying, job_folder
 from edgek.controllers.jobs import pods as jobpods
 from edgek.controllers.jobs.records import JobRecord
+
+_NUMBER = re.compile(r".*-retry-([0-9]{1,9})")
 
 
 def first_name(job: Job) -> str:
@@ -59,10 +68,45 @@ def unfinished(job: Job, jobs: Iterable[Job]) -> int:
 
 
 def occupied(job: Job, pods: Iterable[Pod]) -> int:
-    """Return the indexes whose pods, which are this Job's, still run or copy."""
-    busy = (pod for pod in pods if podstate.is_active(pod) or is_copying(pod))
+    """Return the indexes on which the Job has one of these pods that still runs or copies."""
+    own = (p for p in pods if (ref := p.metadata.controller_ref()) and ref.uid == job.metadata.uid)
+    busy = (pod for pod in own if podstate.is_active(pod) or is_copying(pod))
     slots = _union(1 << jobpods.slot_of(pod) for pod in busy)
     return min(slots, 1) if job.spec.completions is None else slots
+
+
+def due(job: Job, jobs: Sequence[Job], pods: Sequence[Pod]) -> int:
+    """Return the indexes that a new retry would run. `pods` are those of the namespace."""
+    every = attempts(job, jobs)
+    left = _union(map(failed, every)) & ~_union(map(succeeded, every))
+    return left & ~unfinished(job, jobs) & ~_union(occupied(it, pods) for it in every)
+
+
+def new_retry(job: Job, jobs: Sequence[Job], indexes: int) -> Job:
+    """Return the Job that runs these indexes with the settings of `job`."""
+    retry = JobRetry(of=first_name(job), indexes=indexset.to_text(indexes), folder=job_folder(job))
+    spec = evolve(
+        job.spec,
+        retry=retry,
+        parallelism=job.spec.parallelism or 1,
+        suspend=False,
+        selector=None,
+        manual_selector=False,
+    )
+    meta = ObjectMeta(name=_next_name(job, jobs), namespace=job.metadata.namespace)
+    return Job(metadata=meta, spec=spec)
+
+
+def _next_name(job: Job, jobs: Sequence[Job]) -> str:
+    """Two people who see the same retries choose the same name, so only one of them makes a Job."""
+    first = first_name(job)
+    names = (it.metadata.name for it in jobs if it.spec.retry and it.spec.retry.of == first)
+    numbers = (int(found[1]) for found in map(_NUMBER.fullmatch, names) if found)
+    taken = {it.metadata.name for it in jobs}
+    room = LABEL_CHARS_MAX - len(f"-{job.spec.completions}")  # for its pods' host names
+    ends = (f"-retry-{number}" for number in count(max(numbers, default=0) + 1))
+    free = (first[: room - len(end)].rstrip("-.") + end for end in ends)
+    return next(name for name in free if name not in taken)
 
 
 def _union(masks: Iterable[int]) -> int:

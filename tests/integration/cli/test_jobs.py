@@ -99,6 +99,7 @@ async def test_a_dry_run_shows_all_that_the_options_add(edgek):
     text = await edgek(*CREATE, "--completions", "100000", *more, "--dry-run", "-o", "yaml")
     spec = yaml.safe_load(text)["spec"]
     pod = spec.pop("template")["spec"]
+    assert (spec.pop("backoffLimitPerIndex"), spec.pop("maxFailedIndexes")) == (2, 10_000)
     assert spec == {"completionMode": "Indexed", "completions": 100_000, "parallelism": 250}
     assert pod["results"] == {"volume": "results", "claimName": "results"}
     assert pod["containers"][0]["volumeMounts"] == [{"name": "results", "mountPath": "/out"}]

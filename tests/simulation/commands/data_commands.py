@@ -17,6 +17,7 @@ SIMULATED = {
     "project remove": "test_project_remove.py",
     "project restore": "test_project_restore.py",
     "restore": "test_restore.py",
+    "retry": "test_job_results.py",
     "rollout undo": "test_project_restore.py",
     "volume adopt": "test_volume_trash.py",
     "volume chown": "test_volume_files.py",

@@ -9,23 +9,11 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.api.indexset import INDEXES_MAX
 from edgek.cli import options, reading
-from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.cli.objects.creating.job import cronjob, job
+from edgek.cli.objects.creating.making import creation_options, make, new_object
 from edgek.client.failure import Failure
-from edgek.client.http import Client
 from edgek.procedures.manifests.reader import Reader
-
-PARALLELISM_MAX = 250  # The queue decides how many pods run. This bounds those that wait in it.
-FOLLOWED_TTL_S = 10
-
-creation_options = options.stacked(
-    options.namespace_option,
-    click.option("--dry-run", is_flag=True, help="Create nothing. With -o yaml, print a manifest."),
-    options.output_option,
-)
-
 
 # Where the values of a ConfigMap or Secret come from.
 _data = options.stacked(
@@ -278,148 +266,8 @@ def deployment(
     make([made], **how)
 
 
-@create.command(
-    epilog=options.examples("""
-edgek create job hello --image busybox:1 -- echo hello
-edgek create job fit --image lab/fit:3 --completions 40 --results /out=results --follow -- fit
-edgek create job dump-now --from cronjob/dump --follow
-""")
-)
-@click.argument("name")
-@click.argument("argv", metavar="[-- PROGRAM [ARGUMENT...]]", nargs=-1, type=click.UNPROCESSED)
-@click.option("--image", metavar="IMAGE")
-@click.option("--from", "source", metavar="cronjob/NAME", help="Run this CronJob's Job now.")
-@click.option(
-    "--completions",
-    type=click.IntRange(1, INDEXES_MAX),
-    metavar="N",
-    help="Run N pods, as many at once as fit. Each gets its own $JOB_COMPLETION_INDEX, from 0.",
-)
-@click.option(
-    "--requests",
-    metavar="NAME=AMOUNT,...",
-    multiple=True,
-    help="What is reserved for each pod.  [default for several completions: cpu=1]",
-)
-@click.option("--results", metavar="/PATH=CLAIM", help="Copy this folder and the log to a volume.")
-@click.option(
-    "--follow", is_flag=True, help="Show the log or the progress. Exit with 1 on failure."
-)
-@creation_options
-def job(
-    name: str, argv: tuple[str, ...], image: str | None, source: str | None, **how: Any
-) -> None:
-    """Create a Job from an image or a CronJob."""
-    follow = how.pop("follow") and not how["dry_run"]
-    more = {key: how.pop(key) for key in ("completions", "requests", "results")}
-    if image and not source:
-        doc = new_object("Job", name, spec=_job_spec(name, image, argv, "Never"))
-        _add_to_job(doc["spec"], **more)
-    elif not source or image or argv:
-        raise Failure("give either --image, with an optional program, or --from cronjob/NAME")
-    elif typed := next(filter(options.is_typed, more), None):
-        raise Failure(
-            f"--{typed} cannot be used with --from", "set it in the CronJob's jobTemplate"
-        )
-    else:
-        doc = _job_from(source, name, how["namespace"])
-    if follow and doc["spec"].get("ttlSecondsAfterFinished", FOLLOWED_TTL_S) < FOLLOWED_TTL_S:
-        raise Failure("--follow would miss the result, since this Job's TTL removes it at once")
-    (made,) = make([doc], **how)
-    if follow:
-        from edgek.cli.objects.creating import job_follow
-
-        job_follow.follow(made)
-
-
-def _add_to_job(
-    spec: Doc, completions: int | None, requests: tuple[str, ...], results: str | None
-) -> None:
-    pod, amounts = spec["template"]["spec"], dict[str, str]()
-    container = pod["containers"][0]
-    if completions is not None:
-        spec["completionMode"] = "Indexed"
-        spec |= {"completions": completions, "parallelism": min(completions, PARALLELISM_MAX)}
-        if completions > 1:  # Pods without a request would all start at once.
-            amounts["cpu"] = "1"
-    for item in (item for text in requests for item in text.split(",")):
-        name, _, amount = item.partition("=")
-        if not name or not amount:
-            raise Failure(f"--requests: expected NAME=AMOUNT, got {item}", "for example: cpu=2")
-        amounts[name] = amount
-    if amounts:
-        container["resources"] = {"requests": amounts}
-    if devices := {name: amount for name, amount in amounts.items() if "/" in name}:
-        container["resources"]["limits"] = devices
-    if results is not None:
-        path, _, claim = results.rpartition("=")
-        if not path.startswith("/") or not path.strip("/") or not claim:
-            raise Failure(
-                f"--results: expected /PATH=CLAIM, got {results}", "for example: /out=fits"
-            )
-        container["volumeMounts"] = [{"name": "results", "mountPath": path}]
-        pod["volumes"] = [{"name": "results", "emptyDir": {}}]
-        pod["results"] = {"volume": "results", "claimName": claim}
-
-
-def _job_from(source: str, name: str, namespace: str) -> Doc:
-    word, _, cron_name = source.partition("/")
-    if not cron_name or (kind := kinds.find(word)).name != "CronJob":
-        raise Failure(f"cannot create a Job from {source}", "use --from cronjob/NAME")
-    cron = Client().get(kind.path(namespace, cron_name))
-    template = cron["spec"]["jobTemplate"]
-    meta = template.get("metadata", {})
-    owner = {"apiVersion": kind.api_version, "kind": kind.name, "name": cron_name}
-    made = new_object("Job", name, spec=template["spec"])
-    made["metadata"] |= {
-        "labels": meta.get("labels", {}),
-        "annotations": {
-            "cronjob.kubernetes.io/instantiate": "manual",
-            **meta.get("annotations", {}),
-        },
-        "ownerReferences": [{**owner, "uid": cron["metadata"]["uid"], "controller": True}],
-    }
-    return made
-
-
-@create.command(
-    epilog=options.examples("""
-edgek create cronjob hello --image busybox:1 --schedule '*/5 * * * *' -- echo hello
-edgek create cj dump --image localhost/dump:1 --schedule '30 2 * * *' --time-zone Europe/Berlin
-""")
-)
-@click.argument("name")
-@click.argument("argv", metavar="[-- PROGRAM [ARGUMENT...]]", nargs=-1, type=click.UNPROCESSED)
-@click.option("--image", required=True, metavar="IMAGE")
-@click.option("--schedule", required=True, metavar="LINE", help="Five cron fields, or @daily.")
-@click.option("--time-zone", metavar="ZONE", help="The schedule's time zone. Default: UTC.")
-@click.option(
-    "--restart", type=click.Choice(["OnFailure", "Never"]), default="OnFailure", show_default=True
-)
-@creation_options
-def cronjob(
-    name: str,
-    argv: tuple[str, ...],
-    image: str,
-    schedule: str,
-    time_zone: str | None,
-    restart: str,
-    **how: Any,
-) -> None:
-    """Create a CronJob from an image and a schedule."""
-    spec = {"schedule": schedule, "jobTemplate": {"spec": _job_spec(name, image, argv, restart)}}
-    if time_zone is not None:
-        spec["timeZone"] = time_zone
-    make([new_object("CronJob", name, spec=spec)], **how)
-
-
-def _job_spec(name: str, image: str, argv: tuple[str, ...], restart: str) -> Doc:
-    container: Doc = {"name": name.replace(".", "-"), "image": image}
-    if argv:
-        container["command"] = list(argv)
-    return {"template": {"spec": {"restartPolicy": restart, "containers": [container]}}}
-
-
+create.add_command(job)
+create.add_command(cronjob)
 create.add_command(cronjob, "cj")
 create.add_command(namespace, "ns")
 create.add_command(configmap, "cm")
@@ -443,35 +291,3 @@ def _gathered(opts: dict[str, Any]) -> tuple[dict[str, bytes], dict[str, Any]]:
 def _secret(name: str, kind: str, values: dict[str, bytes]) -> Doc:
     data = {key: base64.b64encode(value).decode() for key, value in values.items()}
     return new_object("Secret", name, type=kind, **({"data": data} if data else {}))
-
-
-def new_object(kind: str, name: str, **rest: Any) -> Doc:
-    return {
-        "apiVersion": kinds.find(kind).api_version,
-        "kind": kind,
-        "metadata": {"name": name},
-        **rest,
-    }
-
-
-def make(
-    docs: list[Doc], *, namespace: str, dry_run: bool, form: str, done: str = "created"
-) -> list[Doc]:
-    """Create the objects in order and print each. Raises Failure at the first rejection."""
-    printer = output.printer(form) if form else None
-    client, made = Client(), []
-    for doc in docs:
-        kind = kinds.find(doc["kind"])
-        where = doc["metadata"].get("namespace") or namespace
-        if not dry_run or printer is None:
-            path = kind.path(where) + ("?dryRun=All" if dry_run else "")
-            doc = client.post(path, doc)
-        elif kind.namespaced and where != "default":  # The manifest must keep its namespace.
-            doc = {**doc, "metadata": {**doc["metadata"], "namespace": where}}
-        made.append(doc)
-        if printer is None:
-            note = " (dry run)" if dry_run else ""
-            output.write(f"{kind.resource}/{doc['metadata']['name']} {done}{note}\n")
-    if printer is not None:
-        output.write(printer(made, len(made) == 1))
-    return made

@@ -8,7 +8,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.objects.creating.create import creation_options, make, new_object
+from edgek.cli.objects.creating.making import creation_options, make, new_object
 from edgek.client import kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client

@@ -11,7 +11,7 @@ import click
 from edgek.api.document import Doc
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE, DEFAULT
 from edgek.cli import options
-from edgek.cli.objects.creating.create import new_object
+from edgek.cli.objects.creating.making import new_object
 from edgek.cli.objects.data.key_values import content, gather
 from edgek.cli.output import formats as output
 from edgek.client import kinds, watching

@@ -10,7 +10,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.containers.attach import attach_from_start, await_state
-from edgek.cli.objects.creating.create import creation_options, make, new_object
+from edgek.cli.objects.creating.making import creation_options, make, new_object
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure, tolerating
