@@ -17,7 +17,11 @@ class _Limit(NamedTuple):
 
 
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+INPUTS_FETCHING = "InputsFetching"
+INPUTS_AWAY, INPUTS_LOST, INPUTS_FAILED = "InputsAway", "InputsLost", "InputsFailed"
+NO_INPUTS = (INPUTS_AWAY, INPUTS_LOST, INPUTS_FAILED)
 _LASTING = (
+    *NO_INPUTS,
     "MissingObject",
     "MissingItem",
     "HostPath",

@@ -314,7 +314,9 @@ class ActionRunner:
         self._context.wake()
 
     async def _claims(self, *, first: bool = False) -> Mapping[str, MountSource | str]:
-        return await self._deps.claims.sources(self._state.pod, self._protected, first=first)
+        state = self._state
+        claims = await self._deps.claims.sources(state.pod, self._protected, first=first)
+        return {**claims, **state.inputs}
 
     async def _protected(self) -> Protected:
         from edgek.pods.host import host_mounts  # Many nodes never need it.

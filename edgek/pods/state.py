@@ -55,6 +55,7 @@ class PodState:
     claims: Mapping[str, MountSource | str] = field(
         factory=dict
     )  # as `prepared` was made from them
+    inputs: dict[str, MountSource] = field(factory=dict)  # the trees that are here, by volume
     admitted: bool = False  # at its last plan, neither a claim nor another pod was in its way
     volumes_version: int = 0  # increases whenever the volumes' contents must be written again
     refreshes_tokens: bool = False  # a task renews its ServiceAccount tokens

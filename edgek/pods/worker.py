@@ -121,6 +121,7 @@ from edgek.storage.obstacles import Obstacle
 if TYPE_CHECKING:
     from edgek.pods.host.lan import LanAddress
     from edgek.pods.host.lost_folders import FolderWatch
+    from edgek.pods.inputs import InputsFetch
     from edgek.pods.options.tunnel_watch import TunnelWatch
     from edgek.pods.results import ResultsCopy
 from edgek.network.routes.targets import is_direct
@@ -161,6 +162,7 @@ class PodWorker:
         self.ports = PortWatch(state, deps.snapshot, deps.routing)
         self.listening: Condition | None = None  # set by `pods/versions/ports.py`
         self._tunnel: TunnelWatch | None = None
+        self._inputs: InputsFetch | None = None
         self._results: ResultsCopy | None = None
         self._folder_watches: dict[int, FolderWatch] = {}  # by the container's pid
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
@@ -619,6 +621,8 @@ class PodWorker:
             blocked["prepare"] = WaitingReason(
                 "ContainerCreating", obstacle.message, facts=obstacle.facts
             )
+        elif awaited := self._awaited_inputs():
+            blocked["prepare"] = awaited
         return PlanInputs(
             now=now,
             busy=frozenset(state.busy),
@@ -647,6 +651,13 @@ class PodWorker:
             deleting_since=self._deleting_since,
             released=state.released,
         )
+
+    def _awaited_inputs(self) -> WaitingReason | None:
+        if self._inputs is None and any(volume.inputs for volume in self.state.pod.spec.volumes):
+            from edgek.pods.inputs import InputsFetch  # Only some Jobs need it.
+
+            self._inputs = InputsFetch(self.state, self._context, self._deps.claims.ensure_inputs)
+        return self._inputs.sync() if self._inputs else None
 
     @property
     def awaits_others(self) -> bool:

@@ -192,6 +192,9 @@ def _validate(found: Findings, pod: Pod) -> None:
         parts = (pod.spec.results.folder or "").split("/")
         if len(parts) != 2 or any(map(subdomain_problem, parts)):
             found.forbidden("spec.results", ONLY_IN_JOBS, "run the pod as a Job")
+    for n, volume in enumerate(pod.spec.volumes):
+        if volume.inputs is not None and volume.inputs.path is not None:
+            found.forbidden(f"spec.volumes[{n}].inputs", ONLY_IN_JOBS, "run the pod as a Job")
     options.validate(found, "metadata.annotations", pod.metadata.annotations, pod.spec)
 
 

@@ -145,7 +145,7 @@ class Findings:
             else:
                 seen[key] = path
 
-    def exactly_one(self, path: str, **source: object) -> None:
+    def exactly_one(self, path: str, /, **source: object) -> None:
         """Checks that exactly one of the fields, given by wire name, is set."""
         given = [name for name, value in source.items() if value is not None]
         if not given:

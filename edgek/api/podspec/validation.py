@@ -145,6 +145,10 @@ def pod_template(
             f"{path}.spec.activeDeadlineSeconds",
             "is not allowed here, because the workload would replace each pod that ends",
         )
+    for n, volume in enumerate(template.spec.volumes):
+        if volume.inputs is not None and tuple(restart) == ("Always",):
+            hint = "put the files into the image, a ConfigMap or a claim"
+            found.forbidden(f"{path}.spec.volumes[{n}].inputs", ONLY_IN_JOBS, hint)
     if template.spec.results is not None and tuple(restart) == ("Always",):
         found.forbidden(f"{path}.spec.results", ONLY_IN_JOBS, "mount the claim instead")
     elif template.spec.results is not None and template.spec.results.folder is not None:

@@ -24,6 +24,7 @@ from edgek.api.volume import (
     DownwardAPIVolumeFile,
     EmptyDirVolumeSource,
     HostPathVolumeSource,
+    InputsVolumeSource,
     KeyToPath,
     ProjectedVolumeSource,
     Volume,
@@ -115,6 +116,8 @@ def _volume(found: Findings, at: str, v: Volume, containers: frozenset[str]) -> 
             found.bad(f"{at}.nfs.path", "expected a path without ':' and '..'")
         if not re.fullmatch(r"[\w\[:][\w.:\]-]*", v.nfs.server, re.ASCII):
             found.bad(f"{at}.nfs.server", "expected a host name or an address")
+    if v.inputs is not None:
+        _inputs(found, f"{at}.inputs", v.inputs)
     if v.config_map is not None:
         here, name = f"{at}.configMap", v.config_map.name
         found.valid(f"{here}.name", name, subdomain_problem)
@@ -238,6 +241,16 @@ def _empty_dir(found: Findings, at: str, source: EmptyDirVolumeSource) -> None:
     limit = source.size_limit
     if limit is not None and not 0 <= limit.value <= AMOUNT_MAX:
         found.bad(f"{at}.sizeLimit", f"expected an amount of at least 0, got {limit}")
+
+
+def _inputs(found: Findings, at: str, source: InputsVolumeSource) -> None:
+    """A manifest may have `path`. Admission refuses it."""
+    found.exactly_one(at, digest=source.digest, path=source.path)
+    if source.digest is not None and not re.fullmatch("sha256:[0-9a-f]{64}", source.digest):
+        problem = f"expected sha256: and 64 lowercase hex digits, got {show(source.digest)}"
+        found.bad(f"{at}.digest", problem, "name a folder in `path`, and use `edgek apply`")
+    if source.path is not None and (not source.path or "\0" in source.path):
+        found.bad(f"{at}.path", f"expected a folder, such as '.', got {show(source.path)}")
 
 
 def _host_path(found: Findings, at: str, source: HostPathVolumeSource) -> None:

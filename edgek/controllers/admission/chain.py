@@ -40,6 +40,7 @@ from edgek.controllers.admission.steps import (
     backups,
     feature_level,
     home,
+    inputs,
     podsecurity,
     records,
     restore_points,
@@ -245,6 +246,7 @@ STEPS: tuple[Step, ...] = (
     validate,
     records.keep,  # Later steps read records, and must not see any that a user wrote.
     refuse_unhonoured,
+    inputs.check,
     limit_privileges,
     restore_points.protect,
     record_approval,

@@ -56,8 +56,10 @@ from edgek.controllers.settled import (
     seconds_since,
 )
 from edgek.controllers.start_errors import (
+    INPUTS_FETCHING,
     MESSAGE_CHARS_MAX,
     NO_IMAGE,
+    cause_of,
     last_exit,
     waits_for_a_person,
 )
@@ -266,6 +268,8 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     for container in podstate.container_statuses(pod):
         if (waiting := container.state.waiting) is None:
             continue
+        if cause_of(waiting) == INPUTS_FETCHING:  # It may take any time, and fails if it stalls.
+            return Verdict(SETTLING, waiting.message or "", since_s)
         lacks = waits_for_a_person(waiting)
         if waiting.reason in STUCK_WAITING or (lacks and since_s >= GRACE_S):
             verdict = remedies.waiting(pod, container, snapshot)

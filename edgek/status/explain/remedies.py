@@ -260,6 +260,10 @@ def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str
         return state.fact("remedy")
     if limit := start_errors.limit_remedy(start_errors.cause_of(state), host):
         return limit
+    if state.fact("cause") in start_errors.NO_INPUTS:
+        from edgek.status.explain import inputs
+
+        return inputs.steps(pod, state.fact("cause"), snapshot)
     kind, name, namespace = state.fact("kind"), state.fact("name"), pod.key.namespace
     otherwise = edit("change what it asks for")
     match state.fact("cause"):

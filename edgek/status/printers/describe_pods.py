@@ -264,6 +264,6 @@ def _volumes(page: Page, volumes: Sequence[Mapping[str, Any]], indent: int = 0) 
     for volume in volumes:
         source = next((k for k in volume if k != "name"), "emptyDir")
         inner = volume.get(source) or {}
-        names = ("path", "name", "secretName", "claimName")
+        names = ("path", "name", "secretName", "claimName", "digest")
         shown = next((inner[name] for name in names if inner.get(name)), "")
         page.field(volume["name"], f"{source} {shown}".strip(), indent + 2)

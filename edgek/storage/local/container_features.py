@@ -42,7 +42,7 @@ async def text(
     for wanted in container.volume_mounts:
         entry, mount = entries[wanted.name], by_path.get(wanted.mount_path)
         is_projected = entry.config_map or entry.secret or entry.projected or entry.downward_api
-        if mount is None or is_projected:
+        if mount is None or is_projected or entry.inputs:
             continue
         shared = _is_shared(pod, entry, snapshot)
         in_memory = entry.empty_dir is not None and entry.empty_dir.medium == MEMORY
