@@ -555,6 +555,7 @@ class ActionRunner:
         plain += await self._visible_gpus(spec, env.get("NVIDIA_VISIBLE_DEVICES", image.gpus))
         if deps.devices.specs is not None:
             deps.devices.specs.verify(name for name in plain if not name.startswith("/"))
+        info = deps.runtime_info.info
         return payload.ContainerInputs(
             cluster=deps.cluster,
             sandbox=sandbox.id,
@@ -568,6 +569,8 @@ class ActionRunner:
             keeps_log=keeps_log,
             termination_file=termination_file,
             controllers=deps.runtime_info.controllers,
+            is_cgroup_v2=info is not None and info.is_cgroup_v2,
+            makes_cgroups=info is not None and info.makes_cgroups,
             devices=plain,
             held=held,
             target=self._target(spec),

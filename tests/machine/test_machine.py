@@ -247,6 +247,13 @@ def test_an_oom_kill_counts_for_no_other_pod_now_or_later(machine: Machine) -> N
     machine.run(f"{EDGEK} delete pods -l app=alone", timeout_s=200)
 
 
+def test_a_child_that_is_killed_for_memory_ends_its_container(machine: Machine) -> None:
+    start_alone(machine, "parent", f"({EATS}); sleep 5; exit 0")
+    assert wait_state(machine, "parent", "terminated.exitCode") == "137"
+    assert wait_state(machine, "parent", "terminated.reason") == "OOMKilled"
+    machine.run(f"{EDGEK} delete pods -l app=alone", timeout_s=200)
+
+
 def test_the_fencer_ends_a_light_pod_by_its_cgroup_and_no_other(machine: Machine) -> None:
     before = container_ids(machine)
     machine.run(f"{EDGEK} voters set $(hostname) --lease 40s", timeout_s=300)

@@ -30,6 +30,7 @@ class Info:
     version: str = ""
     controllers: frozenset[str] = frozenset()  # cgroup controllers available for limits
     rootless: bool = True
+    is_cgroup_v2: bool = False
     makes_cgroups: bool = True  # each container gets a cgroup of its own unasked
     oci_runtime: str = ""  # such as "crun"
     storage: tuple[str, ...] = ()  # the directories of its images and containers

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from edgek.api.container import Container
+from edgek.api.podspec.options import DOCKER_DEFAULTS, entries
 from edgek.api.pod import Pod
 from edgek.host.mounts.etc_files import kernel_name
 from edgek.host.mounts.model import Mount
@@ -105,6 +106,8 @@ class ContainerInputs:
     log_bytes_max: int
     termination_file: Path | None  # on the host; None: the container gets none
     controllers: frozenset[str]  # cgroup controllers available for limits
+    is_cgroup_v2: bool = False
+    makes_cgroups: bool = False  # as in `Info`
     devices: Sequence[str] = ()  # paths on the host, the same inside
     held: Sequence[str] = ()  # all names of its devices, including those that are mounts
     target: str = ""  # id of the container whose processes an ephemeral one sees
@@ -175,9 +178,22 @@ def container_payload(
     if container.stdin:
         payload["stdin"] = True
     limits = resource_limits(container, inputs.controllers, inputs.pids_max)
+    if _ends_whole(pod, container, inputs, has_limit="memory" in limits):
+        limits["unified"] = {"memory.oom.group": "1"}
     if limits:
         payload["resource_limits"] = limits
     return payload
+
+
+def _ends_whole(
+    pod: Pod, container: Container, inputs: ContainerInputs, *, has_limit: bool
+) -> bool:
+    """Return whether an OOM kill of one process ends all of the container, as in Kubernetes.
+    Otherwise a script whose child was killed could exit with 0. Docker kills only that process."""
+    is_as_docker = (container.name,) in entries(pod.metadata.annotations, DOCKER_DEFAULTS)
+    has_own_cgroup = inputs.makes_cgroups or has_limit
+    can = inputs.is_cgroup_v2 and "memory" in inputs.controllers and has_own_cgroup
+    return can and not is_as_docker
 
 
 def shm_mount(source: Path) -> dict[str, Any]:

@@ -46,6 +46,7 @@ def info(found: Any) -> tuple[Info, StoragePaths]:
     info = Info(
         version=str(found["version"]["Version"]),
         controllers=frozenset(host.get("cgroupControllers") or ()),
+        is_cgroup_v2=host.get("cgroupVersion") == "v2",
         makes_cgroups=(host.get("cgroupManager"), host.get("cgroupVersion")) == ("systemd", "v2"),
         rootless=bool(host["security"]["rootless"]),
         oci_runtime=Path((host.get("ociRuntime") or {}).get("name", "")).name,

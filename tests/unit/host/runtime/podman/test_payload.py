@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import DOCKER_DEFAULTS
+from edgek.util.classes import evolve
 from edgek.host.mounts.model import Mount
 from edgek.host.runtime.model import ContainerKind, Image
 from edgek.host.runtime.podman.payload import (
@@ -107,6 +109,28 @@ def test_limits_that_would_not_hold_are_left_out():
     both = {"limits": {"cpu": "1", "memory": "64Mi"}}
     assert limits(both, ()) == {}
     assert set(limits(both, ("memory",))) == {"memory"}
+
+
+@pytest.mark.parametrize(
+    ("host", "limit", "as_docker", "ends_whole"),
+    [
+        ({}, "64Mi", "", True),
+        ({}, "0", "", True),
+        ({}, "64Mi", "other", True),
+        ({}, "64Mi", "main", False),
+        ({"controllers": frozenset({"cpu"})}, "64Mi", "", False),
+        ({"is_cgroup_v2": False, "makes_cgroups": False}, "64Mi", "", False),
+        ({"makes_cgroups": False}, "64Mi", "", True),
+        ({"makes_cgroups": False}, "0", "", False),
+    ],
+)
+def test_an_oom_kill_ends_the_whole_container(host, limit, as_docker, ends_whole):
+    pod = make_pod(container={"resources": {"limits": {"memory": limit}}})
+    marks = {DOCKER_DEFAULTS: as_docker} if as_docker else {}
+    pod = evolve(pod, metadata=evolve(pod.metadata, annotations=marks))
+    payload = made(pod, **{"is_cgroup_v2": True, "makes_cgroups": True} | host)
+    unified = payload.get("resource_limits", {}).get("unified")
+    assert unified == ({"memory.oom.group": "1"} if ends_whole else None)
 
 
 def test_processes_are_bounded_by_the_node_and_the_pod():
