@@ -1,7 +1,8 @@
 """Decides whether the CLI talks to the local socket or to a node in a kubeconfig.
 
 KUBECONFIG and ~/.kube/config may be there for another cluster. So they count only when a context
-is asked for, or when this machine has no edgek and their current context is from `edgek user`.
+is asked for, or when their current context is from `edgek user` and this machine has no edgek.
+KUBECONFIG with such a context also counts on a host, for an account that may not open the socket.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
 
 SOCKET, KUBECONFIG, CONTEXT = "EDGEK_SOCKET", "EDGEK_KUBECONFIG", "EDGEK_CONTEXT"
 FLAGS = {"--socket": SOCKET, "--kubeconfig": KUBECONFIG, "--context": CONTEXT}
+SOCKET_DEFAULT = "/run/edgek/edgek.sock"
 SIGNS_OF_AN_AGENT = ("/run/edgek", "/var/lib/edgek")
 
 
@@ -26,10 +28,20 @@ def remote() -> Remote | None:
     if get(SOCKET):
         return None
     asked = bool(get(KUBECONFIG) or get(CONTEXT))
-    if not asked and any(map(os.path.exists, SIGNS_OF_AN_AGENT)):
+    is_host = not asked and any(map(os.path.exists, SIGNS_OF_AN_AGENT))
+    if is_host and not (get("KUBECONFIG") and _is_socket_forbidden()):
         return None
     paths = get(KUBECONFIG) or get("KUBECONFIG") or os.path.expanduser("~/.kube/config")
     return _load(paths, get(CONTEXT, ""), asked)
+
+
+def _is_socket_forbidden() -> bool:
+    """A missing socket is not: an agent that is down must not send a command elsewhere."""
+    try:
+        os.stat(SOCKET_DEFAULT)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return not os.access(SOCKET_DEFAULT, os.W_OK)
 
 
 @lru_cache(1)

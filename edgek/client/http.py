@@ -20,7 +20,6 @@ from edgek.api import parsed_texts
 from edgek.client import caller, destination
 from edgek.client.failure import Failure, tolerating
 
-SOCKET_DEFAULT = "/run/edgek/edgek.sock"
 CONNECT_TIMEOUT_S = 5.0
 ANSWER_TIMEOUT_S = 60.0  # of silence; streams have no limit but the server's bookmarks
 # After this silence, a second connection shows whether the agent works on the request or is stuck.
@@ -91,7 +90,7 @@ class Client:
 
     def __init__(self, path: str = "") -> None:
         self.remote = None if path else destination.remote()
-        local = path or os.environ.get("EDGEK_SOCKET") or SOCKET_DEFAULT
+        local = path or os.environ.get("EDGEK_SOCKET") or destination.SOCKET_DEFAULT
         self.path = self.remote.url if self.remote else local
         self._socket: socket.socket | None = None
         self._buffer = b""

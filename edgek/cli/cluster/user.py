@@ -51,7 +51,8 @@ def user() -> None:
     "-n",
     "--namespace",
     metavar="NAME",
-    help="Give the role only in this namespace.  [default: the whole cluster]",
+    help="Give the role only in this namespace, which is created if it is missing.  "
+    "[default: the whole cluster]",
 )
 @click.option(
     "--group",
@@ -95,6 +96,8 @@ def create(name: str, role: str, namespace: str | None, **how: Any) -> None:
         if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
             os.fchmod(sys.stdout.fileno(), 0o600)
     output.write(output.yaml_text(kubeconfig(name, namespace, key, issued)))
+    if issued.get("createdNamespace"):
+        sys.stderr.write(f"namespace {namespace} created\n")
     until = f"expires at {issued['expires']}" if issued["expires"] else "never expires"
     sys.stderr.write(f"user {name} created; it {until}\n")
 

@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from edgek.api.core import Node
+from edgek.api.core import Namespace, Node
 from edgek.api.kinds import rbac
 from edgek.api.kinds import user as user_kind
 from edgek.api.kinds.user import User
@@ -67,10 +67,14 @@ async def _create(context: Context, body: dict[str, Any]) -> Reply:
             f'user "{name}" already exists',
             hint=f"to replace its key, first run: edgek user revoke {name}",
         )
-    batch = admission(context)
+    namespace = _missing_namespace(context, read_text(body, "namespace", ""))
+    batch = admission(context, [namespace] if namespace else [])
     user = await batch.admit(_user(context, name, public_key, body), None)
-    binding = await batch.admit(_binding(name, body), None)
     writes: list[Write] = [Create(key_in(user), user)]
+    if namespace is not None:
+        namespace = await batch.admit(namespace, None)
+        writes.append(Create(key_in(namespace), namespace))
+    binding = await batch.admit(_binding(name, body), None)
     writes += _without_old_bindings(context, name, keep=read_flag(body, "keepBindings"))
     writes.append(Create(key_in(binding), binding))
     trust = context.port.trust
@@ -86,6 +90,7 @@ async def _create(context: Context, body: dict[str, Any]) -> Reply:
         "port": context.port.number or context.config.api_port,
         "nodes": list(_nodes(context, context.port)),
         "expires": user["spec"].get("expires"),
+        "createdNamespace": namespace is not None,
     }
     problems = (context.port.problem,) if context.port.problem else ()
     return Reply.json(answer, 201, warning_headers((*batch.warnings, *problems)))
@@ -105,6 +110,13 @@ def _user(context: Context, name: str, public_key: bytes, body: dict[str, Any]) 
         spec["expires"] = times.epoch_to_wire(context.now() + ttl_s)
     meta = {"name": name}
     return {"apiVersion": User.API_VERSION, "kind": User.KIND, "metadata": meta, "spec": spec}
+
+
+def _missing_namespace(context: Context, name: str) -> Document | None:
+    """Return the namespace to create with the user, whose role in it could not create it."""
+    if not name or context.store.get(ObjectKey(Namespace.KIND, "", name)) is not None:
+        return None
+    return {"apiVersion": Namespace.API_VERSION, "kind": Namespace.KIND, "metadata": {"name": name}}
 
 
 def _binding(name: str, body: dict[str, Any]) -> Document:

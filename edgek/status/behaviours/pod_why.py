@@ -204,6 +204,8 @@ def _multicast(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
         cause = "NetworkPolicies do not allow every UDP port"
         yield f"multicast does not pass both ways with {named('pod', cut)}: {cause}"
     hosts = {p.spec.node_name or "" for peer in peers.values() for p in (pod, peer)}
+    if len(hosts) > 1:
+        yield "switches must let multicast pass between its groups' hosts, which is not checked"
     for name in sorted(hosts):
         node = snapshot.get(Node, "", name)
         if node and (problem := get_condition(node.status.conditions, MULTICAST_COPIED)):

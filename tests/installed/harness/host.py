@@ -11,7 +11,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from edgek.client.failure import Failure
-from edgek.client.http import SOCKET_DEFAULT, Client
+from edgek.client.destination import SOCKET_DEFAULT
+from edgek.client.http import Client
 from edgek.client.routes import cluster
 from edgek.client.settling import wait_settled
 from tests.installed.harness import cache

@@ -181,9 +181,29 @@ def test_a_kubeconfig_counts_only_if_meant(
     paths = ":".join(str(tmp_path / name) for name in ("none", "first", "second"))
     monkeypatch.setattr(os, "environ", {"KUBECONFIG": paths, **variables})
     monkeypatch.setattr(destination, "SIGNS_OF_AN_AGENT", (tmp_path,) * on_node)
+    monkeypatch.setattr(destination, "SOCKET_DEFAULT", tmp_path / "first")
     found = destination.remote()
     assert (found and found.host) == host
     assert destination.namespace() == ("shop" if host == "::1" else "default")
+
+
+@pytest.mark.parametrize(
+    ("socket", "current", "host"),
+    [("closed", "a", "::1"), ("closed", "b", None), ("open", "a", None), ("missing", "a", None)],
+)
+def test_on_a_host_kubeconfig_counts_if_the_socket_is_forbidden(
+    tmp_path, monkeypatch, socket, current, host
+):
+    config = tmp_path / "config"
+    config.write_text(CONFIG.replace("current-context: a", f"current-context: {current}"))
+    for name in ("open", "closed"):
+        (tmp_path / name).touch()
+    monkeypatch.setattr(os, "access", lambda path, _: path == tmp_path / "open")  # also as root
+    monkeypatch.setattr(os, "environ", {"KUBECONFIG": str(config)})
+    monkeypatch.setattr(destination, "SIGNS_OF_AN_AGENT", (tmp_path,))
+    monkeypatch.setattr(destination, "SOCKET_DEFAULT", tmp_path / socket)
+    found = destination.remote()
+    assert (found and found.host) == host
 
 
 @pytest.mark.parametrize(

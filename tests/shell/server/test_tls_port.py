@@ -161,7 +161,8 @@ async def test_the_certificate_has_every_name_and_follows_the_address(site):
         ({"groups": ["system:masters"]}, "reserved"),
         ({"groups": "ops"}, "spec.groups"),
         ({"role": "cluster-admin"}, "one of admin, edit, view"),
-        ({"namespace": "none"}, "none"),
+        ({"namespace": "No Name"}, "No Name"),
+        ({"namespace": "lab", "role": "boss"}, "one of admin, edit, view"),
         ({"publicKey": "x"}, "P-256"),
         ({"ttlSeconds": -1}, "lifetime"),
         ({"ttlSeconds": 10**15}, "lifetime"),
@@ -173,6 +174,17 @@ async def test_bad_input_creates_nothing(site, fields, message):
     assert message in answer.json()["message"]
     for kind in ("User", "RoleBinding", "ClusterRoleBinding"):
         assert not site.world.store.list(kind).docs
+    assert (await site.admin("GET", "/api/v1/namespaces/lab")).status == 404
+
+
+async def test_a_missing_namespace_is_created_with_its_first_user(site):
+    for name, is_new in (("ann", True), ("bob", False)):
+        answer, _ = await site.try_user(name, role="edit", namespace="lab")
+        assert (answer.status, answer.json()["createdNamespace"]) == (201, is_new)
+    pair = await site.user("cy", role="edit", namespace="other")
+    assert (await site.admin("GET", "/api/v1/namespaces/other")).status == 200
+    assert await status(site, pair, "/api/v1/namespaces/other/pods") == 200
+    assert await status(site, pair, "/api/v1/namespaces/lab/pods") == 403
 
 
 async def test_a_later_user_of_the_same_name_inherits_nothing(site):

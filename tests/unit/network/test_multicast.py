@@ -132,5 +132,6 @@ def test_why_names_each_limit():
         "a second from each pod",
         "multicast does not pass both ways with pod p4: "
         "NetworkPolicies do not allow every UDP port",
+        "switches must let multicast pass between its groups' hosts, which is not checked",
         "multicast is limited on node n3: its kernel refuses",
     ]
