@@ -7,7 +7,6 @@ action of the plan, because the end of a pod waits for those.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import trio
@@ -16,15 +15,13 @@ from edgek.controllers.start_errors import INPUTS_AWAY, INPUTS_FAILED, INPUTS_FE
 from edgek.errors import EdgekError
 from edgek.host.mounts.prepare import MountSource
 from edgek.host.runtime.model import WaitingReason
+from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import PodState, WorkerContext
-from edgek.storage.inputs.interface import InputsAway, InputsLost
+from edgek.storage.inputs.interface import Inputs, InputsAway, InputsLost
 from edgek.util.backoff import backoff_s
 from edgek.util.humanize import binary_size
 
 log = logging.getLogger(__name__)
-
-# (namespace, digest, progress) -> the folder of the tree
-Ensure = Callable[[str, str, Callable[[int, int], None]], Awaitable[Path]]
 
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 15.0  # Nothing announces that a tree was uploaded again.
 PROGRESS_S = 3.0  # between two changes of the pod's status, which every host receives
@@ -32,10 +29,10 @@ FETCHING = "fetching its inputs"
 
 
 class InputsFetch:
-    def __init__(self, state: PodState, context: WorkerContext, ensure: Ensure) -> None:
+    def __init__(self, state: PodState, context: WorkerContext, deps: Dependencies) -> None:
         self._state = state
         self._context = context
-        self._ensure = ensure
+        self._deps = deps
         self._scope: trio.CancelScope | None = None  # of the task that fetches
         self._waiting = _waiting(FETCHING, INPUTS_FETCHING)
         self._shown_at = float("-inf")
@@ -71,10 +68,10 @@ class InputsFetch:
 
     async def _fetch(self, digest: str) -> Path:
         """Try until the tree is here. The last error is shown until bytes arrive again."""
-        failures = 0
+        namespace, failures = self._state.key.namespace, 0
         while True:
             try:
-                return await self._ensure(self._state.key.namespace, digest, self._progress)
+                return await _trees(self._deps).ensure(namespace, digest, self._progress)
             except EdgekError as error:
                 self._fail(error.message, _cause(error))
             except OSError as error:
@@ -101,6 +98,10 @@ class InputsFetch:
     def _show(self, waiting: WaitingReason) -> None:
         self._waiting = waiting
         self._context.wake()
+
+
+def _trees(deps: Dependencies) -> Inputs:
+    return deps.claims.inputs.get()
 
 
 def _waiting(message: str, cause: str) -> WaitingReason:

@@ -656,7 +656,7 @@ class PodWorker:
         if self._inputs is None and any(volume.inputs for volume in self.state.pod.spec.volumes):
             from edgek.pods.inputs import InputsFetch  # Only some Jobs need it.
 
-            self._inputs = InputsFetch(self.state, self._context, self._deps.claims.ensure_inputs)
+            self._inputs = InputsFetch(self.state, self._context, self._deps)
         return self._inputs.sync() if self._inputs else None
 
     @property

@@ -95,8 +95,8 @@ def prepare(
 ) -> Prepared:
     """Create or update the pod's volumes and /etc files. `root` runs the privileged operations, and
     `fenced` adds a mount for the fencing token. `claims` has the source or the problem of each
-    volume that has a claim or inputs, or is on a share. `reach` is `Folders.reach`. `keeps_resolver` leaves an
-    existing resolv.conf as a container has written it.
+    volume that has a claim or inputs, or is on a share. `reach` is `Folders.reach`.
+    `keeps_resolver` leaves an existing resolv.conf as a container has written it.
 
     Raises OSError if a write fails. Containers never see a partial result."""
     sources: dict[str, MountSource] = {}
@@ -106,7 +106,9 @@ def prepare(
     for volume in pod.spec.volumes:
         try:
             if pod.claim_name(volume) or volume.inputs or volume.name in (claims or {}):
-                lack = "its inputs are not on this host" if volume.inputs else "its claim is not bound"
+                lack = (
+                    "its inputs are not on this host" if volume.inputs else "its claim is not bound"
+                )
                 claimed = (claims or {}).get(volume.name, lack)
                 if isinstance(claimed, str):
                     raise PathRefused(claimed)

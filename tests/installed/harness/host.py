@@ -10,8 +10,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
-from edgek.client.failure import Failure
 from edgek.client.destination import SOCKET_DEFAULT
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.routes import cluster
 from edgek.client.settling import wait_settled

@@ -8,12 +8,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from edgek.api.kinds.pod_state import created_at
 from edgek.controllers.settled import PATIENCE_S, SETTLING, UNSETTLED
 from edgek.errors import Unavailable
-from edgek.storage.inputs.interface import InputsAway, InputsLost
-from edgek.storage.task import Storage
 from edgek.status.behaviours.registry import settled
-from edgek.api.kinds.pod_state import created_at
+from edgek.storage.inputs.interface import InputsAway, InputsLost
 from tests.shell.pods.helpers import mounted, volume
 from tests.support.pods.podman_rig import IMAGE, Rig, pod_document, running_rig
 
@@ -46,7 +45,7 @@ class FakeTrees:
 def trees(tmp_path, monkeypatch):
     fake = FakeTrees(tmp_path / "tree")
     fake.folder.mkdir()
-    monkeypatch.setattr(Storage, "ensure_inputs", fake.ensure)
+    monkeypatch.setattr("edgek.pods.inputs._trees", lambda _: fake)
     return fake
 
 
@@ -75,13 +74,14 @@ async def test_every_mount_is_read_only_and_no_group_is_applied(tmp_path, trees,
     document["spec"]["initContainers"] = [side]
     async with running_rig(tmp_path) as rig:
         rig.create(document)
-        await rig.until(lambda: rig.runtime.find("main") is not None)
+        await rig.until_phase("web", "Running")
         assert mounted(rig) == trees.folder
         assert trees.asked == {("default", DIGEST)}
         for name in ("side", "main"):
             made = rig.runtime.payloads[rig.runtime.find(name).id]["mounts"]
             options = {m["destination"]: m["options"] for m in made}
-            assert "ro" in options["/v"] and "ro" in options["/part"]
+            assert "ro" in options["/v"]
+            assert "ro" in options["/part"]
         assert {(asked["do"], asked["make"]) for asked in rig.root.asked} == {("bind", False)}
 
 
@@ -92,7 +92,7 @@ async def test_a_long_fetch_shows_its_progress_and_is_no_problem(tmp_path, trees
         await rig.until(lambda: " of " in waits(rig))
         verdict = await verdict_much_later(rig)
         assert (verdict.state, verdict.reason) == (SETTLING, "fetching its inputs: 1 MiB of 4 MiB")
-        assert rig.runtime.find("main") is None
+        assert all(c.infra for c in rig.runtime.containers.values())
         trees.is_slow = False
         await rig.until_phase("web", "Running")
 
@@ -125,9 +125,11 @@ async def test_a_pod_without_its_inputs_waits_and_heals(
         await rig.until(lambda: reason in waits(rig))
         await trio.sleep(120)
         verdict = await verdict_much_later(rig)
-        assert verdict.state == UNSETTLED and reason in verdict.reason
+        assert verdict.state == UNSETTLED
+        assert reason in verdict.reason
         assert step in verdict.steps[0].sentence
-        assert rig.status("web").phase == "Pending" and len(rig.events("FailedMount")) == 1
+        assert rig.status("web").phase == "Pending"
+        assert len(rig.events("FailedMount")) == 1
         trees.error = None
         await rig.until_phase("web", "Running")
         assert rig.status("web").container_statuses[0].restart_count == 0

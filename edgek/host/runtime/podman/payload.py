@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from edgek.api.container import Container
-from edgek.api.podspec.options import DOCKER_DEFAULTS, entries
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import DOCKER_DEFAULTS, entries
 from edgek.host.mounts.etc_files import kernel_name
 from edgek.host.mounts.model import Mount
 from edgek.host.mounts.variables.expansion import expand

@@ -8,7 +8,6 @@ import pytest
 
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DOCKER_DEFAULTS
-from edgek.util.classes import evolve
 from edgek.host.mounts.model import Mount
 from edgek.host.runtime.model import ContainerKind, Image
 from edgek.host.runtime.podman.payload import (
@@ -19,6 +18,7 @@ from edgek.host.runtime.podman.payload import (
     pod_payload,
     resource_limits,
 )
+from edgek.util.classes import evolve
 from tests.support.pods.podman_rig import make_pod
 
 
