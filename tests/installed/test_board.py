@@ -1,7 +1,8 @@
 """The README on hosts with half a core, 1 GB and a slow disk. The tests run in order.
 
 The README's project also holds a photo library and a PostgreSQL that pgbench keeps busy.
-EDGEK_PHOTOS and EDGEK_DATABASE_MB make them smaller. With `-s`, each command's time is printed.
+EDGEK_PHOTOS and EDGEK_DATABASE_MB make them smaller. With `-s`, each command's time is printed,
+and how long the notes were not served during the undo and the failover.
 """
 
 from __future__ import annotations
@@ -9,10 +10,12 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -70,6 +73,30 @@ def type_in(host: Host, *steps: Step | str) -> None:
         began = time.monotonic()
         reader.on_a_terminal(host, Step("", step) if isinstance(step, str) else step, PATIENCE_S)
         print(f"That took {time.monotonic() - began:.0f} s.")
+
+
+@contextmanager
+def outage_printed(host: Host):
+    """Ask for the notes each second, outside the board's limits, and print the longest gap."""
+    curl = ["ip", "netns", "exec", host.netns, "curl", "-fsm", "5", "localhost:8080"]
+    answered = [time.monotonic()]
+    ended = threading.Event()
+
+    def visit() -> None:
+        while not ended.wait(1):
+            if subprocess.run(curl, capture_output=True).returncode == 0:
+                answered.append(time.monotonic())
+
+    visitor = threading.Thread(target=visit)
+    visitor.start()
+    try:
+        yield
+        until(lambda: readme.page(host), "the notes are served", PATIENCE_S)
+    finally:
+        ended.set()
+        visitor.join()
+    gaps = [later - earlier for earlier, later in pairwise([*answered, time.monotonic()])]
+    print(f"The notes were not served for {max(gaps):.0f} s.")
 
 
 def installed(boot, name: str) -> Host:
@@ -182,7 +209,8 @@ def test_an_upgrade_is_undone(cellar, attic):
     old_version = readme.running_version(cellar)
     type_in(cellar, *readme.steps(readme.UPGRADE))
     assert readme.running_version(cellar) == "2" != old_version
-    type_in(cellar, *readme.steps(readme.UNDO))
+    with outage_printed(cellar):
+        type_in(cellar, *readme.steps(readme.UNDO))
     assert readme.running_version(cellar) == old_version
     assert_has_the_project(cellar)
     assert_is_unharmed(cellar)
@@ -225,7 +253,8 @@ def test_the_project_fails_over(cellar, attic):
 
     cellar.cut_power()
     until_equal(lambda: attic.members()["cellar"], "dead", PATIENCE_S)
-    type_in(attic, failing_over)
+    with outage_printed(attic):
+        type_in(attic, failing_over)
     assert_has_the_project(attic)
     assert_is_unharmed(attic, dead="cellar")
 
