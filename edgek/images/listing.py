@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from typing import Any
 
-from edgek.api.core import Node
+from edgek.api.core import Node, Secret
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduling import images
 from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import credentials_for
+from edgek.images import access
 
 Item = dict[str, Any]
 
@@ -41,6 +44,39 @@ def with_cluster(local: Sequence[Item], snapshot: Snapshot, me: str) -> list[Ite
         item["nodes"] = sorted(set(item["nodes"]))
         item["unreachable"] = [node for node in item["nodes"] if node in snapshot.presence.away]
     return list(items.values())
+
+
+def of_namespace(
+    items: Sequence[Item],
+    namespace: str,
+    snapshot: Snapshot,
+    grants_here: Callable[[str], Sequence[str] | None],
+) -> list[Item]:
+    """Keep the entries that a pod of the namespace can name and may run, with only its own pods.
+
+    One that any host has pulled with a login needs that login in a Secret of the namespace."""
+    private = defaultdict[str, list[str]](list)  # the grants, by the image's id
+    for node in snapshot.list(Node):
+        for held in node.status.image_store.images if node.status.image_store else ():
+            if held.private:
+                private[held.id] += held.grants
+    own_secrets = snapshot.list(Secret, namespace)
+
+    def may_run(item: Item) -> bool:
+        id = item["id"].removeprefix("sha256:")
+        here = grants_here(id)
+        if item["imported"] or (here is None and id not in private):
+            return True
+        grants = [*(here or ()), *private.get(id, ())]
+        return access.opens(
+            grants, item["name"], credentials_for(item["name"], own_secrets), snapshot
+        )
+
+    return [
+        item | {"pods": [pod for pod in item["pods"] if pod.startswith(f"{namespace}/")]}
+        for item in items
+        if item["name"] and may_run(item)
+    ]
 
 
 def named(reference: str, snapshot: Snapshot) -> list[Image]:

@@ -19,7 +19,7 @@ from math import inf
 import trio
 
 from edgek.api.cluster import Member
-from edgek.api.core import Node, Secret
+from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.node import HeldImage, NodeImages
 from edgek.api.kinds.volumereplica import VolumeReplica
@@ -33,10 +33,10 @@ from edgek.controllers.scheduling.images import chosen
 from edgek.errors import EdgekError, RuntimeFailed, Unavailable
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.runtime import image_names, model
-from edgek.host.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.interface import Runtime
 from edgek.images import architectures
-from edgek.images.access import is_granted
+from edgek.images.access import opens
 from edgek.images.catalog import Catalog, stored_name
 from edgek.images.gc_task import ImageCollector
 from edgek.images.manager import COPYING, EmitEvent, Images, ImageUnavailable, Peers
@@ -134,7 +134,8 @@ class Sharing:
         usable = [
             held
             for node, held in found.items()
-            if node != self.me and (not held.private or self._opens(held.grants, reference, known))
+            if node != self.me
+            and (not held.private or opens(held.grants, reference, known, self.snapshot))
         ]
         if not usable or not self.is_on():
             return None
@@ -164,16 +165,7 @@ class Sharing:
         """Whether any host has seen these credentials pull the image."""
         holders = Holdings(self.snapshot).by_id[id].values()
         grants = [*(self._images.access.grants(id) or ()), *(g for h in holders for g in h.grants)]
-        return self._opens(grants, reference, known)
-
-    def _opens(self, grants: Sequence[str], reference: str, known: Sequence[Credentials]) -> bool:
-        """Whether the pod has a granted Secret, or the same credentials as one."""
-        if is_granted(grants, reference, known):
-            return True
-        repository = image_names.repository(reference)
-        secrets = self.snapshot.list(Secret) if known else ()
-        granted = (s for s in secrets if f"{repository} {s.metadata.uid}" in grants)
-        return not set(known).isdisjoint(credentials_for(reference, granted))
+        return opens(grants, reference, known, self.snapshot)
 
     async def _for_pod(self, copy: Copy, event: EmitEvent) -> model.Image:
         sources, began = " or ".join(self.holders(copy.id)), trio.current_time()

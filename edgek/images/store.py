@@ -99,6 +99,15 @@ class ImageStore:
             item["knownAs"] = names[item["name"]]
         return items
 
+    async def list_for(self, namespace: str) -> Sequence[dict[str, Any]]:
+        """The entries of `list_cluster` that a pod of the namespace may run, with only its pods."""
+        from edgek.images import listing
+
+        assert self._images is not None and self._snapshot is not None
+        items = await self.list_cluster()
+        await self._images.access.settle()
+        return listing.of_namespace(items, namespace, self._snapshot, self._images.access.grants)
+
     def _shared(self) -> Sharing | None:
         sharing = self._sharing()
         return sharing if sharing and sharing.is_on() else None

@@ -122,9 +122,16 @@ def _token_review(*_: object) -> Iterator[Access]:
     yield Access("create", "authentication.k8s.io", "tokenreviews")
 
 
-def _images(_route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
-    """An imported image can replace the one that an administrator's pod runs."""
-    yield Access("list", NATIVE_GROUP, "images") if _verb(request) == "get" else ADMINISTER
+def _images(_route: ApiRoute, request: Request, rights: Rights) -> Iterator[Access]:
+    """An imported image can replace the one that an administrator's pod runs. Whoever may run
+    images in a namespace may list those."""
+    namespace = request.query.get("namespace")
+    if _verb(request) != "get":
+        yield ADMINISTER
+    elif not namespace:
+        yield Access("list", NATIVE_GROUP, "images")
+    elif not rights.may("create", ObjectKey("Job", namespace, "")):
+        yield Access.to("create", ObjectKey("Pod", namespace, ""))
 
 
 def _devices(*_: object) -> Iterator[Access]:

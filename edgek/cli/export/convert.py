@@ -11,7 +11,14 @@ from edgek.api.kinds import gateway, ingressclass, persistentvolume, storageclas
 from edgek.api.podspec.options import FEATURES_FILE, VOLUME_FEATURES
 from edgek.api.stored import project_record
 from edgek.cli.export import autoscalers
-from edgek.cli.export.manifests import annotations_of, containers, labels_of, manifest_of, pod_of
+from edgek.cli.export.manifests import (
+    annotations_of,
+    containers,
+    job_spec_of,
+    labels_of,
+    manifest_of,
+    pod_of,
+)
 from edgek.controllers.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
 
 NEVER_APPLIED = ("Event", "Node", "Member", "ControllerRevision", "RestorePoint", "ProjectHistory")
@@ -202,8 +209,7 @@ def _attention(stored: Doc, manifest: Doc) -> Iterator[str]:
                 yield "it has finished, and will run again unless you remove it from the output"
     if VOLUME_FEATURES in annotations_of(pod_of(stored) or {}):
         yield f"its containers get no {FEATURES_FILE}, so their volumes' features are unknown"
-    if "results" in (pod_of(stored) or {}).get("spec", ()):
-        yield "Kubernetes has no `results`, so its files are lost unless its pods mount the claim"
+    yield from _of_job(stored)
     pod = (pod_of(manifest) or {}).get("spec", {})
     if pod.keys() & {"nodeName", "nodeSelector"} or "nodeAffinity" in pod.get("affinity", ()):
         yield "it selects nodes, and their names and labels are not exported"
@@ -212,6 +218,26 @@ def _attention(stored: Doc, manifest: Doc) -> Iterator[str]:
     resources = (c.get("resources", {}).get("limits", ()) for c in containers(manifest))
     for name in (name for limits in resources for name in limits if "/" in name):
         yield f"the new cluster needs a device plugin that offers {name}"
+
+
+def _of_job(stored: Doc) -> Iterator[str]:
+    """What Kubernetes' Jobs lack."""
+    job, pod = job_spec_of(stored), (pod_of(stored) or {}).get("spec", {})
+    if "results" in pod:
+        yield "Kubernetes has no `results`, so its files are lost unless its pods mount the claim"
+    for volume in pod.get("volumes", ()):
+        if "inputs" in volume:
+            yield (
+                f"Kubernetes has no `inputs`, so its volume {volume['name']} is now empty; "
+                "put those files into the image or a claim"
+            )
+    if job.get("each"):
+        yield (
+            "Kubernetes has no `each`, so its pods get no arguments of their own; "
+            "let the program choose them by $JOB_COMPLETION_INDEX"
+        )
+    if retry := job.get("retry"):
+        yield f"Kubernetes has no `retry`, so it runs all indexes, and not only {retry['indexes']}"
 
 
 def _of_cluster(manifests: Sequence[Doc], imported: Collection[str]) -> Iterator[str]:

@@ -71,10 +71,15 @@ def manifest_of(stored: Doc) -> Doc:
                 spec["claimRef"] = {k: claim[k] for k in ("namespace", "name") if k in claim}
     for template in spec.get("volumeClaimTemplates", ()):
         template.pop("status", None)
+    for field in ("each", "retry"):
+        job_spec_of(doc).pop(field, None)
     if pod := pod_of(doc):
         _without_defaults(pod["spec"], _POD_DEFAULTS)
         pod["spec"].pop("priority", None)
         pod["spec"].pop("results", None)
+        for volume in pod["spec"].get("volumes", ()):
+            if volume.pop("inputs", None):
+                volume["emptyDir"] = {}
         for container in containers(doc):
             _without_defaults(container, _CONTAINER_DEFAULTS)
         if "metadata" in pod:
@@ -109,6 +114,13 @@ def pod_of(doc: Doc) -> Doc | None:
         return doc
     inner = spec.get("jobTemplate") or spec.get("template")
     return pod_of(inner) if inner else None
+
+
+def job_spec_of(doc: Doc) -> Doc:
+    """The spec of a Job or of a CronJob's Jobs. For other kinds it is empty."""
+    job = doc["spec"]["jobTemplate"] if doc["kind"] == "CronJob" else doc
+    spec: Doc = job["spec"] if doc["kind"] in ("Job", "CronJob") else {}
+    return spec
 
 
 def containers(doc: Doc) -> Iterator[Doc]:

@@ -17,7 +17,7 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.client.console import Bar
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import Client
 from edgek.client.routes import cluster
 from edgek.host.runtime.image_names import BY_DIGEST
@@ -126,10 +126,21 @@ def push_from(tool: str, name: str) -> dict[str, Any]:
 
 
 @image.command()
+@options.namespace_option
 @reports.form_option
-def ls(form: str) -> None:
-    """List the images, imported and pulled, and the hosts that have each."""
-    response = Client().get(PATH)
+def ls(namespace: str, form: str) -> None:
+    """List the images, imported and pulled, and the hosts that have each.
+
+    With -n, or with a role in only some namespaces, it lists those that the namespace may run.
+    """
+    client, response = Client(), None
+    if not options.is_typed("namespace"):
+        with tolerating("Forbidden"):
+            response = client.get(PATH)
+    empty = "This host has no images.\n"
+    if response is None:
+        response = client.get(f"{PATH}?namespace={_quoted(namespace)}")
+        empty = printable(f"The hosts have no images that namespace {namespace} may run.\n")
     if form != "text":
         reports.show(response, form)
         return
@@ -140,7 +151,9 @@ def ls(form: str) -> None:
         nodes = ",".join(f"{n}(unreachable)" if n in away else n for n in item.get("nodes", ()))
         first = (_shown_name(item), _id(item), size, imported, str(len(item["pods"])))
         rows.append((*first, item.get("architecture", ""), nodes or "<none>"))
-    output.write(printable(output.table(rows)) if rows[1:] else "This host has no images.\n")
+    if not any("nodes" in item for item in response["items"]):  # The role may not list nodes.
+        rows = [row[:-1] for row in rows]
+    output.write(printable(output.table(rows)) if rows[1:] else empty)
 
 
 def _shown_name(item: dict[str, Any]) -> str:

@@ -9,6 +9,7 @@ import click
 from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client.http import Client
+from edgek.procedures.inputs.declared import DeclaredInputs
 from edgek.procedures.manifests import files
 from edgek.procedures.manifests.reader import Reader
 from edgek.procedures.manifests.selection import described
@@ -26,10 +27,14 @@ def replace(reader: Reader, namespace: str, dry_run: bool, form: str) -> None:
     client, printer = Client(), output.printer(form) if form else None
     files.load(reader, namespace)  # It reports errors with their places.
     targets = described(reader, namespace)[::-1]
-    stated = zip(targets, files.stated(reader, namespace, versioned=True), strict=True)
+    inputs = DeclaredInputs(reader, files.stated(reader, namespace, versioned=True))
+    inputs.refuse_changed_jobs(client)
+    stated = zip(targets, inputs.loaded, strict=True)
     requests = [(target, json.dumps(it.doc).encode()) for target, it in stated]
     for is_trial in (True,) if dry_run else (True, False):
         query, written = "?fieldValidation=Strict" + ("&dryRun=All" if is_trial else ""), []
+        if not is_trial:
+            inputs.send(client)
         for target, body in requests:
             path = target.kind.path(target.namespace, target.name) + query
             written.append(client.request("PUT", path, body).json())

@@ -59,9 +59,9 @@ class DeclaredInputs:
         for use in self._unsent:
             doc = self.loaded[use.item].doc
             name = doc["metadata"].get("name")
-            if doc["kind"] != "Job" or not kinds.is_name(name) or not kinds.is_name(use.namespace):
+            if doc["kind"] != "Job" or not name or not isinstance(name, str):
                 continue
-            with tolerating("NotFound"):
+            with tolerating("NotFound", "Forbidden"):  # The apply says what it lacks.
                 stored = client.get(kinds.find("Job").path(use.namespace, name))
                 inputs = {volume["name"]: volume.get("inputs") for _, volume in _volumes(stored)}
                 if inputs.get(use.volume) not in (None, {"digest": use.contents.digest}):

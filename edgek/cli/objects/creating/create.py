@@ -67,9 +67,16 @@ def create(ctx: click.Context, /, reader: Reader, **how: Any) -> None:
         return
     if not reader.files:
         raise Failure("specify what to create", "give a kind (see edgek create --help) or -f FILE")
+    from edgek.procedures.inputs.declared import DeclaredInputs
     from edgek.procedures.manifests import files
 
-    make([it.doc for it in files.load(reader, how["namespace"], named=False)], **how)
+    loaded = files.load(reader, how["namespace"], named=False)
+    if not how["dry_run"]:
+        make(DeclaredInputs(reader, loaded).in_order(Client()), **how)
+    elif how["form"]:  # It prints manifests, which keep the paths of their inputs.
+        make([it.doc for it in loaded], **how)
+    else:
+        make([it.doc for it in DeclaredInputs(reader, loaded).loaded], **how)
 
 
 @create.command(epilog=options.examples("edgek create ns shop"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import click
@@ -29,7 +30,7 @@ def new_object(kind: str, name: str, **rest: Any) -> Doc:
 
 
 def make(
-    docs: list[Doc], *, namespace: str, dry_run: bool, form: str, done: str = "created"
+    docs: Iterable[Doc], *, namespace: str, dry_run: bool, form: str, done: str = "created"
 ) -> list[Doc]:
     """Create the objects in order and print each. Raises Failure at the first rejection."""
     printer = output.printer(form) if form else None

@@ -12,7 +12,7 @@ import heapq
 import io
 import os
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import IO, NamedTuple
 
@@ -48,12 +48,13 @@ class Hasher:
         return self._hash.digest()[: len(UNKNOWN)]
 
 
-def digest_of(fd: int) -> bytes:
-    """Read an open file, and return its digest."""
+def digest_of(fd: int, reached: Callable[[int], None] = lambda _: None) -> bytes:
+    """Read an open file, and return its digest. `reached` gets the offsets on the way."""
     status = os.fstat(fd)
     hasher = Hasher()
     for piece in blocks.differences(fd, status, {}):
         hasher.add(piece)
+        reached(piece.offset)
     return hasher.digest(status.st_size)
 
 
