@@ -14,9 +14,10 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduling import images
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import credentials_for
-from edgek.images import access
+from edgek.images import access, point_images
 
 Item = dict[str, Any]
+_STORAGE_NAMES = (image_names.BY_DIGEST, point_images.KEPT)  # No manifest has these.
 
 
 def with_cluster(local: Sequence[Item], snapshot: Snapshot, me: str) -> list[Item]:
@@ -75,7 +76,7 @@ def of_namespace(
     return [
         item | {"pods": [pod for pod in item["pods"] if pod.startswith(f"{namespace}/")]}
         for item in items
-        if item["name"] and may_run(item)
+        if item["name"] and not item["name"].startswith(_STORAGE_NAMES) and may_run(item)
     ]
 
 

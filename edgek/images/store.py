@@ -103,7 +103,8 @@ class ImageStore:
         """The entries of `list_cluster` that a pod of the namespace may run, with only its pods."""
         from edgek.images import listing
 
-        assert self._images is not None and self._snapshot is not None
+        assert self._images is not None
+        assert self._snapshot is not None
         items = await self.list_cluster()
         await self._images.access.settle()
         return listing.of_namespace(items, namespace, self._snapshot, self._images.access.grants)

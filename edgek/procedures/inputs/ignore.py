@@ -65,7 +65,8 @@ def may_keep_inside(patterns: Sequence[Pattern], folder: str) -> bool:
                 return False
             continue
         start = _WILDCARD.split(pattern.text, maxsplit=1)[0]
-        is_deep_enough = "**" in pattern.text or pattern.text.count("/") >= inside.count("/")
+        may_span = "**" in pattern.text or "[" in pattern.text  # A class may match a slash.
+        is_deep_enough = may_span or pattern.text.count("/") >= inside.count("/")
         if is_deep_enough and (start.startswith(inside) or inside.startswith(start)):
             return True
     return False

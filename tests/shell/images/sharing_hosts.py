@@ -49,8 +49,10 @@ class SharingHost:
         )  # fmt: skip
         self.images.sharing = lambda: self.sharing
         self.verbs = ImageStore(
-            self.runtime, self.images.imported, list, lambda _: None, name, self.images.sharing
-        )
+            self.runtime, self.images.imported, lambda: self.users, lambda _: None, name,
+            self.images.sharing, self.images, self.sharing.snapshot,
+        )  # fmt: skip
+        self.users = []  # pairs of an image's id and a pod
         self.health.listen(self.put_status)
 
     def put_status(self):

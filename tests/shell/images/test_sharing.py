@@ -1,5 +1,8 @@
 """Hosts with fake runtimes share one store, and copy images from each other."""
 
+import base64
+import json
+
 from __future__ import annotations
 
 import trio
@@ -164,6 +167,36 @@ async def test_a_private_image_is_only_for_pods_with_its_credentials(world, auto
     recreated = Credentials("me", "open sesame", secret="uid-3")
     assert await ImageAccess(world.path / "a", a.runtime).allows(WEB.id, PULLED, [recreated])
     assert "sesame" not in (world.path / "a" / FILE).read_text()
+
+
+async def test_a_namespace_lists_the_images_that_its_pods_may_run(world, autojump_clock):
+    a, b = await world.add("a", "b")
+    auths = {"auths": {"reg.example": {"username": "me", "password": "open sesame"}}}
+    data = {".dockerconfigjson": base64.b64encode(json.dumps(auths).encode()).decode()}
+    kind = "kubernetes.io/dockerconfigjson"
+    puller, _ = (
+        world.create("Secret", "login", namespace=name, type=kind, data=data)
+        for name in ("shop", "shop-too")
+    )
+    a.runtime.remote[PULLED], a.runtime.locked[PULLED] = WEB, LOGIN
+    await a.gets(PULLED, known=[Credentials("me", "open sesame", secret=puller["metadata"]["uid"])])
+    a.runtime.local["reg.example/open:1"] = Image("b" * 64, size=5)
+    a.runtime.nameless["c" * 64] = Image("c" * 64, size=5)
+    imported = await a.load()
+    a.users += [(imported, "shop/web"), (imported, "shop-too/web")]
+    await a.collector.refresh()
+    await rest()
+
+    async def listed(host, namespace):
+        return {item["name"]: item["pods"] for item in await host.verbs.list_for(namespace)}
+
+    for host in (a, b):
+        assert (await listed(host, "bank")).keys() == {APP, "reg.example/open:1"}
+        assert PULLED in await listed(host, "shop")
+        assert PULLED in await listed(host, "shop-too")
+    assert (await listed(a, "shop"))[APP] == ["shop/web"]
+    world.away(a)
+    assert PULLED not in await listed(b, "bank")
 
 
 async def test_a_crash_during_a_pull_leaves_the_image_private(world, autojump_clock):

@@ -81,6 +81,26 @@ async def test_administration_is_refused_even_with_admin_in_every_namespace():
             assert await it.code("all", method, target) == 403, target
 
 
+async def test_an_editor_lists_only_the_images_of_the_namespace():
+    class Store:
+        async def list_for(self, namespace):
+            return [{"name": f"{namespace}:1", "nodes": ["n1"], "unreachable": []}]
+
+    async def images():
+        return Store()
+
+    async with cluster(images=images) as it:
+        own = f"{NATIVE}/images?namespace=shop"
+        for more in ("", "&volumes=x", "&has=x"):
+            answer = await it.ask("ed", "GET", own + more)
+            assert answer.json() == {"items": [{"name": "shop:1"}]}
+        assert (await it.ask("", "GET", own)).json()["items"][0]["nodes"] == ["n1"]
+        assert await it.code("vera", "GET", own) == 403
+        assert await it.code("ed", "GET", f"{NATIVE}/images?namespace=bank") == 403
+        assert await it.code("ed", "GET", f"{NATIVE}/images?namespace=") == 403
+        assert await it.code("ed", "DELETE", f"{own}&name=x") == 403
+
+
 async def test_a_replacement_needs_the_right_to_evict_that_pod():
     async with cluster() as it:
         await it.put(pod(), pod("powerful", **HOST_PATH))

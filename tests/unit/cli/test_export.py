@@ -116,3 +116,18 @@ def test_results_are_dropped_with_a_note():
     (manifest,), (note,) = for_kubernetes([job], ())
     assert "results" not in manifest["spec"]["template"]["spec"]
     assert "Kubernetes has no `results`" in note
+
+
+def test_inputs_arguments_and_a_retry_are_dropped_with_a_note_each():
+    job = stored(
+        "{apiVersion: batch/v1, kind: Job, metadata: {name: fit}, spec: {completions: 2,"
+        " completionMode: Indexed, each: [a, b], retry: {of: first, indexes: '1'},"
+        " template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}],"
+        f" volumes: [{{name: in, inputs: {{digest: 'sha256:{'0' * 64}'}}}}]}}}}}}}}"
+    )
+    (manifest,), (inputs, each, retry) = for_kubernetes([job], ())
+    assert not manifest["spec"].keys() & {"each", "retry"}
+    assert manifest["spec"]["template"]["spec"]["volumes"] == [{"name": "in", "emptyDir": {}}]
+    assert "no `inputs`, so its volume in is now empty" in inputs
+    assert "no `each`" in each
+    assert "no `retry`, so it runs all indexes, and not only 1" in retry
