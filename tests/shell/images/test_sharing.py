@@ -1,9 +1,9 @@
 """Hosts with fake runtimes share one store, and copy images from each other."""
 
+from __future__ import annotations
+
 import base64
 import json
-
-from __future__ import annotations
 
 import trio
 

@@ -30,7 +30,10 @@ def check(request: AdmissionRequest) -> AdmissionRequest:
             errors.append(FieldError(here, ONLY_IN_JOBS, "run the pod as a Job"))
         elif "path" in volume.get("inputs", ()):
             message = "names a folder that has not been uploaded"
-            hint = "use `edgek apply`, which uploads the folder and puts its digest here"
+            hint = (
+                "use `edgek apply`, which uploads the folder and puts its digest here. In the "
+                "manifests folder and in git, keep the files in a ConfigMap or an image instead"
+            )
             errors.append(FieldError(f"{here}.path", message, hint))
     if errors:
         raise decode.invalid(request.doc, errors)

@@ -100,13 +100,18 @@ def test_inputs_past_a_limit_are_refused_before_a_file_is_read(monkeypatch):
     assert "the largest parts: data (at least 4 files)" in refusal()
 
 
-@pytest.mark.skipif(os.getuid() == 0, reason="root reads everything")
-@pytest.mark.parametrize("closed", ["data", "data/a"])
-def test_what_is_unreadable_is_named(closed):
+@pytest.mark.parametrize(("call", "closed"), [("scandir", "data"), ("open", "data/a")])
+def test_what_is_unreadable_is_named(monkeypatch, call, closed):
     write("data/a")
-    os.chmod(closed, 0)
+    real = getattr(os, call)
+
+    def denying(path, *more, **options):  # The tests may run as root, who reads everything.
+        if str(path) == closed:
+            raise PermissionError(13, "Permission denied")
+        return real(path, *more, **options)
+
+    monkeypatch.setattr(os, call, denying)
     assert f"read inputs: {closed}: Permission denied" in refusal()
-    os.chmod(closed, 0o700)
 
 
 def test_a_missing_source_and_a_bad_dockerignore_are_named():
@@ -151,4 +156,4 @@ def test_a_pipe_gets_a_line_of_progress_twice_a_minute(monkeypatch, capsys):
         for now in range(60):
             report(now << 20, 60 << 20)
     lines = capsys.readouterr().err.splitlines()
-    assert lines == ["Sending inputs: 5Mi of 60Mi", "Sending inputs: 35Mi of 60Mi"]
+    assert lines == ["Sending inputs: 5 MiB of 60 MiB", "Sending inputs: 35 MiB of 60 MiB"]
