@@ -350,6 +350,7 @@ async def serving(
     port=None,
     tags=None,
     pod_paths=None,
+    images=None,
     node="n1",
     level=trio.lowlevel.checkpoint,
     now=time.time,
@@ -368,7 +369,7 @@ async def serving(
             await nursery.start(cache.run, store)
             context = Context(
                 made, store, cache, pod_io, status, level, now, cluster=cluster, remote=remote,
-                volumes=volumes, port=port, tags=tags, pod_paths=pod_paths,
+                volumes=volumes, port=port, tags=tags, pod_paths=pod_paths, images=images,
             )  # fmt: skip
             server = await nursery.start(task.run, context)
             world = ApiServer(made, store, cache, pod_io, server, nursery)

@@ -13,6 +13,7 @@ from edgek.cli import options, reading
 from edgek.cli.objects.creating.job import cronjob, job
 from edgek.cli.objects.creating.making import creation_options, make, new_object
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.procedures.manifests.reader import Reader
 
 # Where the values of a ConfigMap or Secret come from.
