@@ -14,45 +14,23 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import orjson
 import trio
 
-from edgek.api.core import Secret
-from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import RuntimeFailed, StoreUnavailable, Unavailable
 from edgek.host.runtime import image_names
-from edgek.host.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.interface import Runtime
+from edgek.images.grants import grant, is_granted
 from edgek.util import files
 
 FILE = "private-images.json"
-ANYBODY = "*"
 GRANTS_MAX = 16  # for one image; the oldest must ask the registry again
 HASH_ROUNDS = 100_000
-
-
-def grant(reference: str, credentials: Credentials | None) -> str:
-    return f"{image_names.repository(reference)} {credentials.secret if credentials else ANYBODY}"
-
-
-def is_granted(grants: Collection[str], reference: str, known: Sequence[Credentials]) -> bool:
-    return any(grant(reference, credentials) in grants for credentials in (None, *known))
-
-
-def opens(
-    grants: Collection[str], reference: str, known: Sequence[Credentials], snapshot: Snapshot
-) -> bool:
-    """Whether the pod has a granted Secret, or the same credentials as one."""
-    if is_granted(grants, reference, known):
-        return True
-    repository = image_names.repository(reference)
-    secrets = snapshot.list(Secret) if known else ()
-    granted = (s for s in secrets if f"{repository} {s.metadata.uid}" in grants)
-    return not set(known).isdisjoint(credentials_for(reference, granted))
 
 
 class ImageAccess:

@@ -14,7 +14,8 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduling import images
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import credentials_for
-from edgek.images import access, point_images
+from edgek.images import point_images
+from edgek.images.grants import opens
 
 Item = dict[str, Any]
 _STORAGE_NAMES = (image_names.BY_DIGEST, point_images.KEPT)  # No manifest has these.
@@ -69,9 +70,7 @@ def of_namespace(
         if item["imported"] or (here is None and id not in private):
             return True
         grants = [*(here or ()), *private.get(id, ())]
-        return access.opens(
-            grants, item["name"], credentials_for(item["name"], own_secrets), snapshot
-        )
+        return opens(grants, item["name"], credentials_for(item["name"], own_secrets), snapshot)
 
     return [
         item | {"pods": [pod for pod in item["pods"] if pod.startswith(f"{namespace}/")]}

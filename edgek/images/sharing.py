@@ -36,9 +36,9 @@ from edgek.host.runtime import image_names, model
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.interface import Runtime
 from edgek.images import architectures
-from edgek.images.access import opens
 from edgek.images.catalog import Catalog, stored_name
 from edgek.images.gc_task import ImageCollector
+from edgek.images.grants import opens
 from edgek.images.manager import COPYING, EmitEvent, Images, ImageUnavailable, Peers
 from edgek.images.spares import Copy, Holdings
 from edgek.util.humanize import binary_size
