@@ -247,9 +247,11 @@ def _of_dashboard(verb: str) -> Verb:
 
 
 def _of_container(verb: str) -> Verb:
-    """Import the handler of a verb that reaches into a running container."""
+    """Import the handler of a verb that reaches into a container, or brings it files."""
     serve: Verb
     match verb:
+        case "inputs":
+            from edgek.server.volumes.inputs import serve
         case "files":
             from edgek.server.volumes.container_files import serve
         case "log":

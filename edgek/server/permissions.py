@@ -134,6 +134,10 @@ def _images(_route: ApiRoute, request: Request, rights: Rights) -> Iterator[Acce
         yield Access.to("create", ObjectKey("Pod", namespace, ""))
 
 
+def _inputs(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Access]:
+    yield Access.to("create", key_of(route))
+
+
 def _devices(*_: object) -> Iterator[Access]:
     """Nodes show their granted devices to the same clients."""
     yield Access("list", "", "nodes")
@@ -202,6 +206,7 @@ RULES: dict[str, Rule] = {
     "loops": _loops,
     "autoscaling": _autoscaling,
     "images": _images,
+    "inputs": _inputs,
     "devices": _devices,
     "data": _for_each_object,
     "project": _for_each_object,

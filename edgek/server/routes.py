@@ -19,6 +19,7 @@
     /apis/edgek.dev/v1/processes/NS/POD/CONTAINER       the processes of a container
     /apis/edgek.dev/v1/data                             the places where workloads keep data
     /apis/edgek.dev/v1/images                           this node's images
+    /apis/edgek.dev/v1/inputs/NS                        the upload of a Job's inputs
     /apis/edgek.dev/v1/volumes/...                      the files, status and trash of volumes
     /apis/edgek.dev/v1/autoscaling/...                  the readings and decisions of autoscalers
     /apis/edgek.dev/v1/backup/...                       the parts of a backup or a restore
@@ -181,6 +182,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> ApiRout
         case ("replacements", namespace, pod):  # It needs the permission for an eviction.
             _allow(method, ("POST",))
             return ApiRoute(verb, KINDS.by_name["Pod"], namespace, pod, "eviction")
+        case ("inputs", namespace) if namespace:
+            _allow(method, ("GET",))
+            return ApiRoute(verb, KINDS.by_name["Job"], namespace)
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_):

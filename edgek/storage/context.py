@@ -28,6 +28,7 @@ KINDS = (PersistentVolume, PersistentVolumeClaim, StorageClass)
 # In the state directory: the volumes of the built-in classes, `local/state.py`'s file, and
 # `replicas/keeper.py`'s.
 DIRECTORY, VOLUMES_FILE, REPLICAS_FILE = "volumes", "volumes.json", "replicas.json"
+INPUTS_DIRECTORY = "inputs"  # in the state directory, while it has the inputs of a Job
 
 Connect = Callable[[str], Awaitable[trio.abc.Stream]]  # to the storage of the node of that name
 

@@ -45,6 +45,7 @@ class NodeCopies(CopyStore):
         self.checks = CopyChecks(self, self._me)
         self.send = Sending(context, volumes, self.workers, self.peers, self._receiving).send
         self.serve_results: Callable[[wire.Message, str, relay.Connection], Awaitable[None]]
+        self.serve_inputs: Callable[[wire.Message, str, relay.Connection], Awaitable[None]]
 
     def freeze(
         self, volume: PersistentVolume, limit_s: float
@@ -107,6 +108,8 @@ class NodeCopies(CopyStore):
     async def _answer(self, offer: wire.Message, node: str, sender: relay.Connection) -> None:
         if "results" in offer:
             await self.serve_results(offer, node, sender)
+        elif "inputs" in offer:
+            await self.serve_inputs(offer, node, sender)
         elif "successor" in offer:
             await self._prepare_folder(offer)
             await relay.confirm(sender)

@@ -28,6 +28,10 @@ Progress = Callable[[int, int], None]  # done and total bytes of the files that 
 file_digest = digest_file.digest_of
 
 
+class Refused(Failed):
+    """The receiver has answered with an error."""
+
+
 def send(wire: Wire, listing: Listing, opened: Opened, progress: Progress) -> None:
     """Return once the receiver has the whole tree on its disk. Raises Failed."""
     while True:
@@ -36,7 +40,7 @@ def send(wire: Wire, listing: Listing, opened: Opened, progress: Progress) -> No
             case "done":
                 return
             case "error":
-                raise Failed(request["message"], request["hint"])
+                raise Refused(request["message"], request["hint"])
             case "list":
                 wire.write_run(b"".join(map(pages.digest, listing.pages)))
             case "pages":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
 from pathlib import Path
@@ -30,11 +31,14 @@ if TYPE_CHECKING:
     from edgek.storage.copies.replacement import Replacement
     from edgek.storage.copies.results import Results
     from edgek.storage.copies.snapshots import Snapshots
+    from edgek.storage.inputs.node import NodeInputs
     from edgek.storage.volumes.point_room import PointRoom
 
 
 class NodeVolumes(Directories):
     """Each of its parts is imported and built on first use."""
+
+    inputs: Callable[[], NodeInputs]  # `Storage` sets it, since it runs their task.
 
     @cached_property
     def copies(self) -> NodeCopies:
@@ -42,6 +46,7 @@ class NodeVolumes(Directories):
 
         copies = NodeCopies(self._context, self, lambda *a: self.folder_restore.prepare_move(*a))
         copies.serve_results = lambda *a: self.results.serve(*a)
+        copies.serve_inputs = lambda *a: self.inputs().serve(*a)
         return copies
 
     @cached_property
