@@ -31,7 +31,14 @@ from edgek.host.facts.disk import read_room
 from edgek.host.mounts.model import Mount
 from edgek.host.mounts.prepare import MountSource
 from edgek.storage import obstacles
-from edgek.storage.context import DIRECTORY, KINDS, REPLICAS_FILE, VOLUMES_FILE, Context
+from edgek.storage.context import (
+    DIRECTORY,
+    INPUTS_DIRECTORY,
+    KINDS,
+    REPLICAS_FILE,
+    VOLUMES_FILE,
+    Context,
+)
 from edgek.storage.layout import rounding
 from edgek.storage.obstacles import Obstacle
 from edgek.util.classes import evolve
@@ -41,6 +48,7 @@ if TYPE_CHECKING:
     from edgek.host.mounts.protected import Protected
     from edgek.storage.attempts.group_work import Groups
     from edgek.storage.attempts.task import Updates
+    from edgek.storage.inputs.node import NodeInputs
     from edgek.storage.local.host_disks import HostDisks
     from edgek.storage.replicas.task import Replicas
     from edgek.storage.volumes.volumes import NodeVolumes
@@ -53,6 +61,7 @@ class Storage:
         self._context = context
         self.volumes = OnDemand(self._build_volumes)
         self.replicas = OnDemand(self._build_replicas)
+        self.inputs = OnDemand(self._build_inputs)
         self._updates = OnDemand(self._build_updates)
         self._groups = OnDemand(self._build_groups)
         self._host_disks = OnDemand(self._build_host_disks)
@@ -65,6 +74,8 @@ class Storage:
         has_stop = any(STOPPED in volume.metadata.annotations for volume in own)
         if has_stop or self._has_state_file(REPLICAS_FILE) or context.snapshot.list(VolumeReplica):
             self.replicas.get()
+        if self._has_state_file(INPUTS_DIRECTORY):
+            self.inputs.get()
         self._started = True
         context.cache.observe(self._start_groups_if_due)
         kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), ProjectHistory)
@@ -81,6 +92,7 @@ class Storage:
             nursery.start_soon(self._run_host_disks)
             nursery.start_soon(self._run_updates)
             nursery.start_soon(self._run_groups)
+            nursery.start_soon(self._run_inputs)
             task_status.started()
             replicas = await self.replicas.wait(context.cache.wait_for_any, (VolumeReplica,))
             await replicas.run()
@@ -236,6 +248,11 @@ class Storage:
         groups = await self._groups.wait(trio.sleep_forever)
         await groups.run()
 
+    async def _run_inputs(self) -> None:
+        """Run the task that removes the inputs of Jobs, once this host has or needs any."""
+        inputs = await self.inputs.wait(trio.sleep_forever)
+        await inputs.store.run()
+
     async def _until_used(self) -> None:
         """Wait until volumes are used. If they are not yet, report the built-in classes first."""
         context = self._context
@@ -250,7 +267,14 @@ class Storage:
     def _build_volumes(self) -> NodeVolumes:
         from edgek.storage.volumes.volumes import NodeVolumes
 
-        return NodeVolumes(self._context)
+        built = NodeVolumes(self._context)
+        built.inputs = self.inputs.get
+        return built
+
+    def _build_inputs(self) -> NodeInputs:
+        from edgek.storage.inputs.node import NodeInputs
+
+        return NodeInputs(self._context, self.volumes.get().copies.workers.start_program)
 
     def _build_updates(self) -> Updates:
         from edgek.storage.attempts.task import Updates

@@ -197,7 +197,9 @@ class NodeInputs:
         """Send a tree to the member that asks for it, if this host has it."""
         if offer["inputs"] != VERSION:
             raise Conflict("the nodes copy inputs differently", hint="give both the same version")
-        if not (on_disk.OWNER.fullmatch(offer["owner"]) and on_disk.DIGEST.fullmatch(offer["digest"])):
+        if not (
+            on_disk.OWNER.fullmatch(offer["owner"]) and on_disk.DIGEST.fullmatch(offer["digest"])
+        ):
             raise BadRequest("these are not the names of inputs")
         tree = on_disk.tree_path(self.store.top / offer["owner"], offer["digest"])
         if not tree.exists():

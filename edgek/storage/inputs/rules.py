@@ -71,7 +71,9 @@ def keeper(namespace: str, snapshot: Snapshot, me: str) -> str:
 def allowance(namespace: str, snapshot: Snapshot) -> Allowance | None:
     """Return the least that a quota leaves beside the namespace's claims, if it has one."""
     left = (
-        Allowance(int(it.spec.hard[RESOURCE]) - int(quota.used(it, snapshot)[RESOURCE]), it.key.name)
+        Allowance(
+            int(it.spec.hard[RESOURCE]) - int(quota.used(it, snapshot)[RESOURCE]), it.key.name
+        )
         for it in snapshot.list(ResourceQuota, namespace)
         if RESOURCE in it.spec.hard
     )
