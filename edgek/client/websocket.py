@@ -37,6 +37,11 @@ class WebSocket:
         self._queue(BytesMessage(bytearray(message)))
         self.flush()
 
+    def ping(self) -> None:
+        """Ask for a sign of life, which makes the socket readable and is no message."""
+        self._queue(Ping())
+        self.flush()
+
     def flush(self) -> None:
         """Send as much as possible without blocking. A closed connection is left for `receive` to
         report, because the agent's last message may give the reason."""

@@ -11,11 +11,11 @@ from urllib.parse import quote, urlencode
 
 from edgek.client.channels import ERROR, STDIN, STDOUT, open_socket
 from edgek.client.failure import Failure
-from edgek.client.http import ANSWER_TIMEOUT_S, Client, failure_in
+from edgek.client.http import Client, failure_in
 
 PATH = "/apis/edgek.dev/v1/inputs"
 MESSAGE_BYTES = 512 << 10
-SILENCE_S = ANSWER_TIMEOUT_S  # A busy receiver says so, so this much means a dead connection.
+SILENCE_S = 20.0  # before a ping, and then again before the connection counts as broken
 _ERROR_FRAME = b'{"do": "error"'
 
 
@@ -33,7 +33,7 @@ class UploadStream(io.RawIOBase):
 
     def __init__(self, client: Client, target: str) -> None:
         self.sent_bytes = 0
-        self.was_answered = False
+        self._awaits_pong = False
         self._socket = open_socket(client, target)
         self._received = bytearray()
         self._end: Failure | None = None
@@ -69,8 +69,12 @@ class UploadStream(io.RawIOBase):
         unsent = [raw] if self._socket.has_unsent else []
         try:
             readable, writable, _ = select.select([raw], unsent, [], SILENCE_S)
-            if not readable and not writable:
-                raise Failure(f"the agent was silent for {SILENCE_S:.0f} s", reason="Timeout")
+            is_silent = not readable and not writable
+            if is_silent and self._awaits_pong:
+                raise Failure("the agent does not answer", reason="Timeout")
+            self._awaits_pong = is_silent
+            if is_silent:
+                self._socket.ping()
             if readable:
                 self._take(self._socket.receive())
             self._socket.flush()
@@ -84,7 +88,6 @@ class UploadStream(io.RawIOBase):
             channel, data = message[0], message[1:]
             if channel == STDOUT:
                 self._received += data
-                self.was_answered = True
             elif channel == ERROR:
                 has_ended = True
                 if (status := json.loads(data)).get("status") != "Success":

@@ -75,7 +75,7 @@ class _Sending:
         self._failures = 0  # since the last progress
 
     def run(self) -> None:
-        """A command that has not reached the receiver yet fails at once."""
+        """A command that has not reached the agent yet fails at once."""
         deadline = math.inf
         while True:
             try:
@@ -107,6 +107,7 @@ class _Sending:
                 report(done, total)
 
             stream = route.UploadStream(client, self._target)
+            self._has_begun = True
             wire = Wire(io.BufferedReader(stream), stream.write)
             try:
                 sender.send(wire, self._read.listing, self._opened, on_progress)
@@ -114,7 +115,6 @@ class _Sending:
                 sender.send(wire, self._read.listing, self._opened, on_progress)  # It raises that.
             finally:
                 self.sent_bytes += stream.sent_bytes
-                self._has_begun |= stream.was_answered
 
     def _opened(self, entry: Entry) -> AbstractContextManager[int]:
         return contents.opened(self._read.found, os.fsdecode(entry.path))
