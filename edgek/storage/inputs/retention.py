@@ -37,6 +37,7 @@ class Tree:
 class Uses:
     """The digests that a namespace's objects name."""
 
+    has_unknown_pod: bool = False  # One runs here that the store lacks, and may mount any tree.
     mounted: frozenset[str] = frozenset()  # by an unfinished pod of this host
     awaited: frozenset[str] = frozenset()  # by an unfinished Job or pod
     named: frozenset[str] = frozenset()  # by those, a finished Job or a CronJob
@@ -58,6 +59,8 @@ def decide(
     def of(tree: Tree) -> Decision:
         if tree.digest in uses.mounted:
             return Decision(fate=Fate.KEEP, is_counted=True)
+        if uses.has_unknown_pod:
+            return Decision(fate=Fate.KEEP, is_counted=tree.digest in uses.named)
         if not has_namespace:
             return Decision(fate=Fate.REMOVE)
         if tree.digest in uses.awaited:
@@ -91,6 +94,7 @@ def uses_of(namespace: str, snapshot: Snapshot, node: str, running: Iterable[Pod
     for cron in snapshot.list(CronJob, namespace):
         named.update(_digests(cron.spec.job_template.spec.template.spec.volumes))
     return Uses(
+        has_unknown_pod=any(not pod.spec.containers for pod in own),
         mounted=frozenset(digest for pod in own for digest in _digests(pod.spec.volumes)),
         awaited=frozenset(awaited),
         named=frozenset(named | awaited),

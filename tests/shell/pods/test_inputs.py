@@ -12,6 +12,7 @@ from edgek.api.kinds.pod_state import created_at
 from edgek.controllers.settled import PATIENCE_S, SETTLING, UNSETTLED
 from edgek.errors import Unavailable
 from edgek.status.behaviours.registry import settled
+from edgek.storage.inputs import retention
 from edgek.storage.inputs.interface import InputsAway, InputsLost
 from tests.shell.pods.helpers import mounted, volume
 from tests.support.pods.podman_rig import IMAGE, Rig, pod_document, running_rig
@@ -146,4 +147,25 @@ async def test_a_new_agent_leaves_the_container_alone(tmp_path, trees, autojump_
         await trio.sleep(120)
         assert rig.runtime.find("main").id == before
         assert rig.status("web").container_statuses[0].state.running
+        rig.stop()
+
+
+async def test_no_tree_is_collected_under_a_pod_that_the_store_has_lost(
+    tmp_path, trees, autojump_clock
+):
+    def fate() -> retention.Fate:
+        running = [worker.state.pod for worker in rig.pods.workers.values()]
+        uses = retention.uses_of("default", rig.cache.snapshot, rig.config.node_name, running)
+        tree = retention.Tree(digest=DIGEST, arrived_at=0.0, is_uploaded=False)
+        return retention.decide([tree], uses, 2 * retention.NEWEST_S)[DIGEST].fate
+
+    async with running_rig(tmp_path) as rig, trio.open_nursery() as nursery:
+        assert fate() is retention.Fate.REMOVE
+        rig.create(reader())
+        await rig.until_phase("web", "Running")
+        rig.stop()
+        rig.store = Rig(tmp_path).store
+        await rig.start(nursery)
+        await rig.until(lambda: bool(rig.pods.quarantined()))
+        assert fate() is retention.Fate.KEEP
         rig.stop()
