@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from hashlib import blake2b
 
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import Pod
-from edgek.api.kinds.pod_state import created_at, is_terminal
+from edgek.api.kinds.pod import Pod, PodStatus
+from edgek.api.kinds.pod_state import EVICTED, FAILED, RUNNING, created_at, is_terminal
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, ObjectKey, StrMap, get_condition
+from edgek.api.meta import Condition, ObjectKey, StrMap, get_condition, set_condition
 from edgek.errors import Unavailable
+from edgek.util.classes import evolve
 
 # A pod's condition. It is False from the end of its containers until its results have arrived.
 COPIED = "edgek.dev/ResultsCopied"
 COPYING, WAITING, NO_ROOM = "Copying", "Waiting", "NoRoom"  # its reasons while it is False
+# The shortest grace period of a pod with results. With 0, it would be gone before they are sent.
+LEAST_GRACE_S = 1
 
 
 class NoRoom(Unavailable):
@@ -56,14 +60,22 @@ def recorded_end(pod: Pod) -> StrMap:
     return found.facts if found else {}
 
 
-def discarding(pod: Pod) -> str:
-    """Say what the pod's deletion would discard, or return "" unless it only copies."""
-    if not is_copying(pod):
-        return ""
-    return (
-        f"deleting pod {pod.key.name} discards its results and its log on host "
-        f"{pod.spec.node_name}, which have not arrived in the volume {claim_key(pod).name}"
-    )
+def is_evicted(pod: Pod) -> bool:
+    """Return whether the pod was evicted, and only copies its results."""
+    return recorded_end(pod).get("reason") == EVICTED
+
+
+def before_copy(final: PodStatus, now: datetime) -> PodStatus:
+    """Return what stands for a failed pod's `final` status until its results have arrived."""
+    facts = {"phase": FAILED, "reason": final.reason or "", "message": final.message or ""}
+    copying = Condition(type=COPIED, status="False", reason=COPYING, facts=facts)
+    conditions = set_condition(final.conditions, copying, now)
+    return evolve(final, phase=RUNNING, reason=None, message=None, conditions=conditions)
+
+
+def has_unsent(pod: Pod) -> bool:
+    """Return whether the pod's host may have results that are not in their claim yet."""
+    return pod.spec.results is not None and bool(pod.spec.node_name) and not is_terminal(pod)
 
 
 def copied_to(pod: Pod) -> str:

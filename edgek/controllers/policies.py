@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 
+from edgek.api import results
 from edgek.api.core import Secret
 from edgek.api.duration import Duration
 from edgek.api.kinds import pod_state as podstate
@@ -253,7 +254,7 @@ def is_spare(pod: Pod, snapshot: Snapshot, now: float) -> bool:
     bound = snapshot.indexed(Pod, "boundOwner", owner.metadata.uid or "")
     if len(bound) < owner.desired():
         return False
-    placed = filter(podstate.is_active, bound)
+    placed = (p for p in bound if podstate.is_active(p) and not results.is_evicted(p))
     return sum(lost_in_s(p, snapshot, now) != 0 for p in placed) >= owner.desired()
 
 

@@ -24,6 +24,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.remedies.steps import Steps, remedy_of, steps_of
+from edgek.api.results import is_copying
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.protection import why_protected
@@ -147,8 +148,11 @@ Judge = Callable[[Any, Snapshot, float], Verdict]
 
 
 def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) -> Verdict:
-    """Return the state of one object. `of_kind` decides unless the object is being deleted."""
+    """Return the state of one object. `of_kind` decides unless the object is being deleted.
+    It also does for a deleted pod that still copies its results."""
     if obj.metadata.deletion_timestamp is not None:
+        if of_kind and isinstance(obj, Pod) and is_copying(obj):
+            return of_kind(obj, snapshot, now)
         return _terminating(obj, snapshot, now)
     owners = obj.metadata.owner_references
     if owners and len(gone_owners(obj, snapshot)) == len(owners):

@@ -29,6 +29,7 @@ from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
+from edgek.api.results import is_copying
 from edgek.cluster.accounts import API_SERVICE_PORT, api_needed
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import View
@@ -316,7 +317,7 @@ class ChangeTracker:
         pods = [pod for pod in pods if not is_terminal(pod)]
         self.pods = frozenset((p.metadata.uid or "", p.status.pod_ip or "") for p in pods)
         self._desired.set_hairpins(hairpins((a for _, a in self.pods), address))
-        self._publishing = [pod for pod in pods if host_ports(pod)]
+        self._publishing = [pod for pod in pods if host_ports(pod) and not is_copying(pod)]
 
     def _read_hosts(self) -> None:
         nodes = self._cache.snapshot.list(Node)
@@ -335,7 +336,8 @@ class ChangeTracker:
 def network_fields(pod: Pod) -> tuple[object, ...]:
     """Return all that the dataplane reads of a pod. Its readiness arrives in the EndpointSlices."""
     meta, addresses = pod.metadata, (pod.status.pod_ip, pod.status.pod_ips)
-    return addresses, is_terminal(pod), meta.uid, meta.labels, meta.annotations, pod.spec
+    ends = is_terminal(pod), is_copying(pod)
+    return addresses, ends, meta.uid, meta.labels, meta.annotations, pod.spec
 
 
 def _reached_by_ipv6(ports: Sequence[HostPort]) -> list[HostPort]:

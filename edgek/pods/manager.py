@@ -40,6 +40,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import references
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.results import is_copying
 from edgek.api.stored import digests, saved_config
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache.cache import Cache
@@ -529,7 +530,7 @@ class _PodManager:
         ends = pod.metadata.deletion_timestamp is not None
         if not ends and is_terminal(pod):
             return  # it has finished; any remaining containers were adopted
-        refusal = None if ends else self._refusal(pod)
+        refusal = None if ends or is_copying(pod) else self._refusal(pod)
         if refusal is not None:
             self._nursery.start_soon(self._reject, pod, *refusal)
         else:
@@ -542,7 +543,7 @@ class _PodManager:
         known = (
             self._latest(worker) for uid, worker in self._pods.workers.items() if not dead(uid)
         )
-        running = [p for p in known if not is_terminal(p)]  # finished pods only keep logs
+        running = [p for p in known if not (is_terminal(p) or is_copying(p))]
         limit = config.pods_max
         if len(running) >= limit:
             return (

@@ -513,7 +513,7 @@ def _terminate(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
         return  # a call in progress may still start something; plan again after it
     if observed.sandbox is not None:
         draft.do(RemoveSandbox())
-    else:
+    elif not inputs.has_unsent:
         draft.do(Finish())
 
 

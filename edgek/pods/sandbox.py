@@ -190,7 +190,7 @@ class SandboxActions:
                 self._deps.runtime.signal(now.infra_id, now.pid, KILL)
             raise
         self._deps.devices.release(state.uid)
-        if is_evicted(state.pod):
+        if is_evicted(state.pod) and state.pod.spec.results is None:
             await self._deps.empty(state.uid)
         state.observed = evolve(
             state.observed,

@@ -391,7 +391,10 @@ class PodWorker:
         inputs = self._with_tunnel(self._with_lan(self._plan_inputs(now)))
         resume_at = self._update_dependency_waits(inputs)
         inputs = evolve(
-            inputs, resumes_after=self._start_waits.awaited, stop_due=self._stop_waits.due
+            inputs,
+            resumes_after=self._start_waits.awaited,
+            stop_due=self._stop_waits.due,
+            has_unsent=self._has_unsent_results(),
         )
         planned = plan(state.pod, state.observed, inputs, self._deps.backoff)
         wake_at = float("inf") if planned.wake_at is None else planned.wake_at
@@ -407,6 +410,13 @@ class PodWorker:
             wake_at = min(wake_at, now + RECHECK_S)
         self._publish(planned)
         return min(wake_at, resume_at, self._delete_if_abandoned(planned, now))
+
+    def _has_unsent_results(self) -> bool:
+        if self._results is None and self.state.pod.spec.results:
+            from edgek.pods.results import ResultsCopy  # Few pods need it.
+
+            self._results = ResultsCopy(self.state, self._context, self._deps, self.eviction)
+        return self._results is not None and self._results.look()
 
     def _fail_lost_containers(self) -> None:
         """A pod that never restarts gets no second container, and would wait for ever."""
@@ -853,11 +863,6 @@ class PodWorker:
 
     def _publish(self, planned: PodPlan) -> None:
         state = self.state
-        if self._results is None and state.pod.spec.results:
-            from edgek.pods.results import ResultsCopy  # Few pods need it.
-
-            self._results = ResultsCopy(state, self._context, self._deps)
-        copy = self._results.look() if self._results else None
         if state.gone:
             return
         probes = tuple(state.probes.items())
@@ -879,7 +884,7 @@ class PodWorker:
             dict(state.unwritable),
             older := self._older_values(),
             lan,
-            copy,
+            self._results.status_inputs() if self._results else None,
             is_stopped := state.has_stopped() or self._stays_stopped(),
         )
         if inputs == self._status_inputs:

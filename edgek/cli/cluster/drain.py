@@ -46,7 +46,7 @@ edgek drain attic --force          also delete pods that no controller will recr
 @click.option(
     "--force",
     is_flag=True,
-    help="Also delete bare pods, uncopied results, and pods that are not replaced in time.",
+    help="Also delete bare pods, and pods that are not replaced in time.",
 )
 @click.option(
     "--grace-period",
@@ -82,8 +82,10 @@ def drain(
     A pod that may run twice for a moment stops only when its replacement is ready. If that takes
     longer than --timeout, the pod stays and the exit code is 1. Other pods are evicted.
 
-    The copying of volumes counts against --timeout only if you give that flag. If you interrupt
-    the command, the current move goes on. Run it again for the other volumes.
+    A Job's pod first sends its results. If no such copy advances for a minute, the exit code is 1.
+
+    The copying of volumes and results counts against --timeout only if you give that flag. If you
+    interrupt the command, the current move goes on. Run it again for the other volumes.
     """
     if bandwidth and not move_volumes:
         raise click.UsageError("--bandwidth needs --move-volumes")
@@ -118,7 +120,9 @@ def drain(
         else:
             grace_s = None if grace_period < 0 else grace_period
             try:
-                blocking.run(steps.run(name, pods, grace_s, deadline, force=force))
+                blocking.run(
+                    steps.run(name, pods, grace_s, deadline, force=force, limits_copies=stated)
+                )
             except KeyboardInterrupt:
                 hint = f"run it again to go on, or end it with: edgek uncordon {' '.join(names)}"
                 raise Failure(

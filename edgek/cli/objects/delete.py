@@ -13,6 +13,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options, reading
+from edgek.cli.console import Terminal
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
@@ -20,6 +21,7 @@ from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline, across_restart, timed_out, until
+from edgek.procedures import unsent_results
 from edgek.procedures.manifests.reader import Reader
 from edgek.procedures.manifests.selection import Chosen, chosen
 from edgek.projects.membership import SERVICE, USED_BY_PODS, compose_project
@@ -54,7 +56,7 @@ edgek delete ns staging             a namespace and everything in it
     help="How long a pod may take to stop.  [default: the pod's own setting]",
 )
 @click.option("--now", is_flag=True, help="The same as --grace-period 1.")
-@click.option("--force", is_flag=True, help="The same as --grace-period 0: kill at once.")
+@click.option("--force", is_flag=True, help="Kill at once, and give up results that wait.")
 @click.option(
     "--cascade",
     type=click.Choice(list(_CASCADE)),
@@ -86,6 +88,9 @@ def delete(
 
     For a Compose project, it also waits until no restore or rollback writes the data. It only warns
     of the project's containers on an unreachable host, which stop when that host is back.
+
+    A Job's pod first sends its results. It gives them up if its volume or its namespace is deleted,
+    which is asked, or with --force if it only copies or its host is unreachable.
     """
     client = Client()
     wanted = chosen(
@@ -98,6 +103,8 @@ def delete(
         everywhere=everywhere,
         deleting=True,
     )
+    if not force:
+        unsent_results.confirm_loss(client, Terminal(), wanted, dry_run=dry_run)
     body: dict[str, Any] = {"propagationPolicy": _CASCADE[cascade]}
     grace_period = 0 if force else 1 if now else grace_period
     if grace_period is not None:

@@ -166,7 +166,7 @@ class _Pass:
         self.job, self.spec, self.snapshot, self.me, self.now = job, job.spec, snapshot, me, now
         self.record = JobRecord.of(job)
         self.pods = pods_of(job, snapshot)
-        self.active = [pod for pod in self.pods if podstate.is_active(pod)]
+        self.active = [pod for pod in self.pods if jobpods.is_working(pod)]
         self.stopping = [
             p for p in self.pods if podstate.is_deleting(p) and not jobpods.has_stopped(p)
         ]
@@ -206,7 +206,7 @@ class _Pass:
     def _count_results(self) -> None:
         waits_for_exit = self.spec.pod_replacement_policy == "Failed"
         for pod in sorted(filter(jobpods.is_tracked, self.pods), key=podstate.ended_at):
-            if podstate.is_active(pod) or (waits_for_exit and not jobpods.has_stopped(pod)):
+            if jobpods.is_working(pod) or (waits_for_exit and not jobpods.has_stopped(pod)):
                 continue
             self.writes += jobpods.release(pod)
             if self.record.finished_at is not None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.api import arguments
+from edgek.api import arguments, results
 from edgek.api.container import Container, EnvVar
 from edgek.api.indexset import INDEXES_MAX
 from edgek.api.kinds import pod_state as podstate
@@ -17,7 +17,6 @@ from edgek.api.kinds.job import COMPLETION_INDEX, UID_LABELS, Job, PodFailurePol
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateTerminated, Pod, PodStatus
 from edgek.api.podspec.pinning import pinned
-from edgek.api.results import copied_to, job_folder
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.partition import lease_slots
@@ -61,7 +60,7 @@ def new_pod(job: Job, slot: int, failures: int, number: int, me: str, snapshot: 
         spec = evolve(spec, containers=(evolve(first, args=(*first.args, *own)), *others))
     name = child_name(stem, uid, number, me)
     if spec.results is not None:
-        folder = f"{job_folder(job)}/{slot if job.spec.is_indexed else name}"
+        folder = f"{results.job_folder(job)}/{slot if job.spec.is_indexed else name}"
         spec = evolve(spec, results=evolve(spec.results, folder=folder))
     meta = ObjectMeta(
         name=name,
@@ -99,15 +98,26 @@ def release(pod: Pod) -> tuple[Write, ...]:
     return edit(pod, with_finalizer(pod, TRACKING, present=False))
 
 
+def is_working(pod: Pod) -> bool:
+    """Return whether the pod holds its slot. One whose work has succeeded does until its results
+    have arrived, even if it is deleted. One that was evicted does not wait for them."""
+    if not results.is_copying(pod):
+        return podstate.is_active(pod)
+    if not podstate.is_deleting(pod):
+        return not results.is_evicted(pod)
+    has_failed = results.recorded_end(pod).get("phase") == podstate.FAILED
+    return not has_failed and bool(pod.metadata.deletion_grace_period_seconds)
+
+
 def has_stopped(pod: Pod) -> bool:
     """A node reports that a deleted pod has stopped by ending its grace period."""
     ended = podstate.is_deleting(pod) and not pod.metadata.deletion_grace_period_seconds
-    return ended or podstate.is_terminal(pod)
+    return ended or podstate.is_terminal(pod) or results.is_copying(pod)
 
 
 def has_succeeded(pod: Pod) -> bool:
-    """A pod that was deleted before its results arrived has not."""
-    return has_worked(pod) and (pod.spec.results is None or bool(copied_to(pod)))
+    """A pod whose results were discarded has not."""
+    return has_worked(pod) and (pod.spec.results is None or bool(results.copied_to(pod)))
 
 
 def has_worked(pod: Pod) -> bool:

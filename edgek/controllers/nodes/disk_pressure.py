@@ -26,7 +26,7 @@ from collections.abc import Iterator
 import attrs
 from attrs import define
 
-from edgek.api import parsed_texts
+from edgek.api import parsed_texts, results
 from edgek.api.core import Node, Taint
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod_state import EVICTED
@@ -104,8 +104,11 @@ def relieve(node: Node, snapshot: Snapshot, now: float, pace: Pace) -> Result:
         if new_node(pod, node, rooms, snapshot) is not None:
             pace.last = now
             message = f"The node was {_trouble(node)}: {_cause(node)}"
+            status = evicted(pod, message, now)
+            if pod.spec.results and any(c.container_id for c in podstate.container_statuses(pod)):
+                status = results.before_copy(status, times.from_epoch(now))
             return Result(
-                writes=put_status(pod, evicted(pod, message, now)),
+                writes=put_status(pod, status),
                 notices=(Notice(pod, "Warning", EVICTED, message),),
                 requeue_after_s=PAUSE_S,
             )
@@ -212,7 +215,8 @@ def _rooms(node: Node, snapshot: Snapshot) -> dict[str, NodeUsage]:
     """
     rooms = {n.metadata.name: room_of(n, snapshot) for n in snapshot.list(Node)}
     for pod in snapshot.on_node(node.metadata.name):
-        if podstate.is_evicted(pod) and not _is_replaced(pod, snapshot):
+        is_evicted = podstate.is_evicted(pod) or results.is_evicted(pod)
+        if is_evicted and not _is_replaced(pod, snapshot):
             again = attrs.evolve(pod, status=PodStatus(phase=podstate.PENDING))
             to = new_node(again, node, rooms, snapshot)
             if to is not None:

@@ -2,7 +2,8 @@
 
 First, each pod that may run twice gets a replacement, and goes when that is available
 (`workloads/drain_moves.py`). Then the others are evicted as their disruption budgets allow. They
-come last because a replacement may need them to become ready, as it needs its database.
+come last because a replacement may need them to become ready, as it needs its database. A Job's pod
+sends its results before it goes, and the drain waits for as long as those copies advance.
 
 This is the one implementation. It sends only ordinary requests, through an `Api`: `edgek drain` and
 `edgek node reboot` run it, and the agent runs it for the dashboard as the page's user.
@@ -18,6 +19,7 @@ from edgek.api import parsed_texts
 from edgek.api.answers import replacements
 from edgek.api.answers.replacements import Replacement
 from edgek.api.document import Doc
+from edgek.api.results import COPIED
 from edgek.util.humanize import counted
 from edgek.util.selector_text import selector_text
 
@@ -27,6 +29,8 @@ BUDGET_WAIT_S = 30.0  # Then the eviction is retried even if the budget has not 
 STALE_WAIT_S = 1.0  # for a budget whose status allows the eviction that it has just refused
 MOVE_WAIT_S = 1.0  # between two questions about the pods that are moving
 STOP_S = 60.0  # is added to the time once --force has stopped waiting for replacements
+COPY_WAIT_S = 2.0  # between two questions about the pods that copy their results
+COPY_STALL_S = 60.0  # The drain stops if none of those copies advances for this long.
 
 
 class Deadline(Protocol):
@@ -51,7 +55,8 @@ class Api(Protocol):
 
 
 class Progress(NamedTuple):
-    # Of the pod with this uid: Pinned, Moving, Blocked or Evicted. Of the node: Drained or Away.
+    # Of the pod with this uid: Pinned, Moving, Blocked or Evicted.
+    # Of the node: Copying, Drained or Away.
     state: str
     text: str
     uid: str = ""
@@ -90,8 +95,10 @@ class Drain:
         deadline: Deadline,
         *,
         force: bool = False,
+        limits_copies: bool = False,
     ) -> None:
-        """With `force`, a pod whose replacement is not ready at the deadline is evicted."""
+        """With `force`, a pod whose replacement is not ready at the deadline is evicted. The
+        deadline holds for the copies of results only with `limits_copies`."""
         status = (await self._api.ask("GET", f"/api/v1/nodes/{node}")).get("status") or {}
         conditions = {c["type"]: c["status"] for c in status.get("conditions") or ()}
         await self.report_volumes(node, pods)
@@ -120,8 +127,36 @@ class Drain:
             await self._report_away(node, pods)
             return
         for pod in pods:
+            await self.await_gone(pod, deadline, or_copying=True)
+        if senders := [pod for pod in pods if pod["spec"].get("results")]:
+            await self._await_copies(node, senders, deadline if limits_copies else None)
+            deadline.extend(STOP_S)
+        for pod in senders:
             await self.await_gone(pod, deadline)
         await self._report(Progress("Drained", f"node/{node} drained"))
+
+    async def _await_copies(
+        self, node: str, senders: Sequence[Doc], deadline: Deadline | None
+    ) -> None:
+        uids, still_s = {pod["metadata"]["uid"] for pod in senders}, 0.0
+        advanced: dict[str, str] = {}  # when each pod's copy last advanced, by uid
+        while True:
+            here = (pod for pod in await pods_on(self._api, node) if pod["metadata"]["uid"] in uids)
+            if not (copying := list(filter(_copy_of, here))):
+                return
+            text = f"waiting for the results of {counted(len(copying), 'pod')} to arrive"
+            await self._tell(Progress("Copying", text))
+            before = advanced
+            advanced = {p["metadata"]["uid"]: _copy_of(p).get("lastProbeTime", "") for p in copying}
+            if any(advanced.get(uid) not in (at, "") for uid, at in before.items()):
+                still_s = 0.0
+            if still_s >= COPY_STALL_S:
+                raise _not_copied(node, copying, f"made no progress for {COPY_STALL_S:.0f}s")
+            if deadline is not None and deadline.left_s <= 0:
+                raise _not_copied(node, copying, f"have not ended after {deadline.whole_s:.0f}s")
+            first = copying[0]["metadata"]
+            await self._api.until("Pod", first, lambda doc: not _copy_of(doc or {}), COPY_WAIT_S)
+            still_s += COPY_WAIT_S
 
     async def replace(
         self, pods: Sequence[Doc], grace_s: int | None, deadline: Deadline
@@ -262,11 +297,13 @@ class Drain:
                 (stopping if deleted else pending).append(pod_name(pod))
         return max(stopping, pending, key=len)  # A pod and its replacement must not count twice.
 
-    async def await_gone(self, pod: Doc, deadline: Deadline) -> None:
+    async def await_gone(self, pod: Doc, deadline: Deadline, *, or_copying: bool = False) -> None:
         meta = pod["metadata"]
 
         def gone(doc: Doc | None) -> bool:
-            return doc is None or doc["metadata"]["uid"] != meta["uid"]
+            if doc is None or doc["metadata"]["uid"] != meta["uid"]:
+                return True
+            return or_copying and bool(_copy_of(doc))
 
         if not await self._api.until("Pod", meta, gone, deadline.left_s):
             raise Stopped(
@@ -318,6 +355,20 @@ def _not_replaced(node: str, late: Sequence[Late], deadline: Deadline) -> Stoppe
     )
 
 
+def _not_copied(node: str, pods: Sequence[Doc], how: str) -> Stopped:
+    lines = [f"pod {pod_name(p)}: {_copy_of(p).get('message') or 'copying'}" for p in pods]
+    if len(lines) > NAMED_MAX:
+        lines[NAMED_MAX:] = [f"and {len(lines) - NAMED_MAX} more"]
+    about = f"pod/{pods[0]['metadata']['name']} -n {pods[0]['metadata']['namespace']}"
+    return Stopped(
+        "\n  ".join([f"drain {node}: the copies of these pods' results {how}:", *lines]),
+        f"find out why: edgek why {about}\n"
+        f"  nothing of them runs, and their files stay on {node} until they have arrived; the node "
+        f"stays cordoned until you run: edgek uncordon {node}",
+        "Timeout",
+    )
+
+
 async def pods_on(api: Api, node: str, selector: str = "") -> list[Doc]:
     """Pods bound to the node that have not ended."""
     query = urlencode({"fieldSelector": f"spec.nodeName={node}", "labelSelector": selector})
@@ -357,24 +408,19 @@ def refusal(
             f"cannot evict pods that a DaemonSet would recreate: {listed(daemons)}",
             f"to leave them running: edgek drain {node} --ignore-daemonsets",
         )
-    bare = [pod_name(pod) for pod in pods if not controller_kind(pod)]
+    bare = [pod_name(pod) for pod in pods if not (controller_kind(pod) or _copy_of(pod))]
     if bare and not force:
         return (
             f"cannot evict pods that no controller would recreate: {listed(bare)}",
             f"to delete them anyway: edgek drain {node} --force",
         )
-    copying = [pod_name(pod) for pod in pods if _is_copying(pod)]
-    if copying and not force:
-        return (
-            f"cannot evict pods whose results have not arrived in their volume: {listed(copying)}",
-            f"wait for them, or to discard their results and logs: edgek drain {node} --force",
-        )
     return None
 
 
-def _is_copying(pod: Doc) -> bool:
+def _copy_of(pod: Doc) -> Doc:
+    """The condition of a pod that only copies its results, which is empty for any other pod."""
     found = (pod.get("status") or {}).get("conditions") or ()
-    return any(c["type"] == "edgek.dev/ResultsCopied" and c["status"] == "False" for c in found)
+    return next((c for c in found if c["type"] == COPIED and c["status"] == "False"), {})
 
 
 def controller_kind(pod: Doc) -> str:

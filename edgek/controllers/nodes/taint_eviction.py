@@ -20,7 +20,6 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.results import discarding
 from edgek.cluster.cache.claims import keeps_data_on_node
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -71,8 +70,6 @@ def evict(node: Node, snapshot: Snapshot, now: float, seen: FirstSeen) -> Result
                 f"Deleting pod {pod.key.namespace}/{pod.key.name}: its node has a NoExecute taint"
             )
             notices.append(Notice(pod, "Normal", "TaintManagerEviction", message))
-            if loss := discarding(pod):
-                notices.append(Notice(node, "Warning", "ResultsDiscarded", loss))
         else:
             next_s = 0.0
     requeue = None if math.isinf(next_s) else next_s

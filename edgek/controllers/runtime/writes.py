@@ -15,6 +15,7 @@ from edgek.api.codec import unstructure, unstructure_part
 from edgek.api.kinds.pod_state import is_terminal, least_grace_s
 from edgek.api.meta import Object, OwnerReference
 from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.results import LEAST_GRACE_S
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace, Revision, Write
 
 POD_GRACE_S = 30  # Kubernetes' default
@@ -66,7 +67,8 @@ def pod_grace_s(pod: Pod) -> int:
     if not pod.spec.node_name or is_terminal(pod):
         return 0
     grace = pod.spec.termination_grace_period_seconds
-    return POD_GRACE_S if grace is None else max(grace, least_grace_s(pod.metadata.labels))
+    least_s = LEAST_GRACE_S if pod.spec.results else least_grace_s(pod.metadata.labels)
+    return POD_GRACE_S if grace is None else max(grace, least_s)
 
 
 def revision(obj: Object) -> Revision | None:

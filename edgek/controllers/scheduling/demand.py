@@ -59,10 +59,11 @@ class NodeUsage:
 
 
 def room(node: Node, pods: Iterable[Pod]) -> NodeUsage:
-    """Add up the requests of `pods`, which are bound to the node. Terminated pods use nothing."""
-    running = tuple(p for p in pods if not is_terminal(p))
+    """Add up the requests of `pods`, which are bound to the node. A pod that has terminated, or
+    only copies its results, uses nothing."""
+    running = tuple(p for p in pods if not (is_terminal(p) or is_copying(p)))
     used: Amounts = {"pods": len(running)}
-    for pod in (p for p in running if not is_copying(p)):  # A copy needs no container.
+    for pod in running:
         for resource, value in demand(pod).items():
             used[resource] = used.get(resource, 0) + value
     return NodeUsage(node, used, running, tuple(p for p in running if _repels(p)))

@@ -14,7 +14,6 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 
 from edgek.api.pod import Pod
-from edgek.api.results import is_copying
 from edgek.controllers.scheduling.demand import NodeUsage, demand
 from edgek.controllers.scheduling.filters import refusals
 from edgek.controllers.scheduling.topology import Namespaces, Topology
@@ -54,7 +53,6 @@ def preempt(
         if terminating and fits(here, terminating):
             return Preemption(here.name, ())
         lower = [p for p in here.pods if priority(p) < mine and not is_terminating(p)]
-        lower = [p for p in lower if not is_copying(p)]
         lower.sort(key=lambda p: (priority(p), p.metadata.name))
         victims = _victims(terminating, lower, demand(pod), partial(fits, here), evictable)
         if not victims:

@@ -213,6 +213,7 @@ class PlanInputs:
     gone: bool = False  # remove everything without a grace period
     deleting_since: float | None = None  # monotonic moment the deletion or stop was first seen
     released: bool = False  # It was told to stop, and `Release` is done.
+    has_unsent: bool = False  # Its files must stay until its results have arrived.
 
 
 # --- What to do ----------------------------------------------------------------------------

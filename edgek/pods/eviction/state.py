@@ -11,7 +11,8 @@ from math import inf
 
 from attrs import evolve
 
-from edgek.api.kinds.pod_state import EVICTED, is_evicted
+from edgek.api import results
+from edgek.api.kinds.pod_state import EVICTED, FAILED, is_evicted
 from edgek.api.machinery import times
 from edgek.api.pod import Pod, PodStatus
 from edgek.controllers.nodes.disk_pressure import evicted
@@ -34,9 +35,15 @@ class Eviction:
     def __bool__(self) -> bool:
         return self._status is not None
 
+    @property
+    def is_for_own_disk_use(self) -> bool:
+        return self._at_once
+
     def evict(self, message: str, *, with_grace: bool = False) -> None:
         """Evict the pod. One that has exceeded its own limit gets almost no grace period."""
         state = self._state
+        if state.pod.spec.results and not with_grace:
+            message = f"{message.rstrip('. ')}. Its files are discarded, and only its log is sent"
         log.warning("podman.pod_evicted pod=%s why=%s", state.key, message)
         self._context.event("Warning", EVICTED, message)
         self._status = evicted(state.pod, message, time.time())
@@ -49,6 +56,9 @@ class Eviction:
         one."""
         if is_evicted(found):
             self._status = found.status
+        elif self._status is None and results.is_evicted(found):
+            message = results.recorded_end(found).get("message")
+            self._status = evolve(found.status, phase=FAILED, reason=EVICTED, message=message)
         if self._status is None:
             return found
         final = self._status

@@ -74,7 +74,8 @@ class StatusWriter:
         # An evicted pod's status is not synced, because the disk may be full.
         has_ended = status.phase in ("Succeeded", "Failed") and status.reason != EVICTED
         copied = get_condition(status.conditions, COPIED)
-        durable = has_ended or bool(copied and copied.facts)
+        is_recorded = bool(copied and copied.facts and copied.facts.get("reason") != EVICTED)
+        durable = has_ended or is_recorded
         put = PutStatus(self._key, unstructure_part(status), uid=self._uid, durable=durable)
         try:
             await self._store.commit([put])

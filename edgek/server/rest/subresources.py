@@ -12,7 +12,6 @@ from edgek.api.kinds.namespace import NamespaceSpec
 from edgek.api.meta import LabelSelector
 from edgek.api.pod import Pod
 from edgek.api.presentation import as_stored, present
-from edgek.api.results import discarding
 from edgek.api.selectors import selector_text
 from edgek.cluster.store.api import Document, PutStatus, Replace, Scale, Write
 from edgek.controllers.disruption import may_evict
@@ -154,15 +153,14 @@ async def evict(context: Context, route: ApiRoute, request: Request) -> Reply:
         pod = codec.structure_lenient(doc)
         assert isinstance(pod, Pod)
         spent = _spent_budget(context, pod)
-        headers = statuses.warning_headers(tuple(filter(None, (discarding(pod),))))
         if dry_run(request) or options.dry_run:
-            return Reply.json({**statuses.success(), "code": 201}, 201, headers)
+            return Reply.json({**statuses.success(), "code": 201}, 201)
         deletion = disrupt(pod, "EvictionByEvictionAPI", options.write(key_of(route), doc))
         try:
             await commit_edit(context, [*spent, *deletion])
         except Conflict:  # another eviction spent it: count again
             continue
-        return Reply.json({**statuses.success(), "code": 201}, 201, headers)
+        return Reply.json({**statuses.success(), "code": 201}, 201)
     raise conflict(kind_of(route), route.name)
 
 

@@ -4,23 +4,22 @@ from __future__ import annotations
 
 import secrets
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import islice
 from typing import Any
 
 from edgek.api.decoding import unknown_fields
-from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod_state import least_grace_s
 from edgek.api.machinery import times
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import Kind
-from edgek.api.results import discarding
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.api.results import LEAST_GRACE_S
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision, key_in
 from edgek.cluster.store.preview import with_assigned
 from edgek.controllers.admission.reserved import is_ensured
+from edgek.controllers.jobs.discarding import loss_by_force
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.controllers.lifecycle.namespace import completed
@@ -47,7 +46,7 @@ from edgek.server.rest.read import as_list, select_all, unstored
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import ApiRoute
 from edgek.server.writers import manager_of
-from edgek.util.classes import frozen
+from edgek.util.classes import evolve, frozen
 from edgek.util.tasks.timeslice import offload
 
 MANAGERS_MAX = 100  # of one object, because each write to it handles all of them
@@ -146,7 +145,7 @@ async def delete(context: Context, route: ApiRoute, request: Request) -> Reply:
     options = await DeleteOptions.of(request)
     admission(context).admit_delete(doc)
     options.check(doc, kind, route.name)
-    write, headers = options.write(key_of(route), doc), _stranding(context, kind, [doc])
+    write, headers = _deletion(context, options, doc), _losses(context, options, kind, [doc])
     if dry_run(request) or options.dry_run:
         gone = not (write.grace_s or write.add_finalizers or doc["metadata"].get("finalizers"))
     else:
@@ -204,12 +203,25 @@ def _refuse_member_while_behind(context: Context, doc: Document) -> None:
         )
 
 
-def _stranding(context: Context, kind: Kind, docs: Sequence[Document]) -> Headers:
+def _deletion(context: Context, options: DeleteOptions, doc: Document) -> Delete:
+    write = options.write(key_in(doc), doc)
+    return evolve(write, grace_s=0) if _discarded(context, options, doc) else write
+
+
+def _discarded(context: Context, options: DeleteOptions, doc: Document) -> str:
+    """Say which results the deletion gives up, or return ""."""
+    snapshot = context.cache.snapshot
+    found = snapshot.find(key_in(doc)) if options.grace_s == 0 else None
+    return loss_by_force(found, snapshot) if isinstance(found, Pod) else ""
+
+
+def _losses(
+    context: Context, options: DeleteOptions, kind: Kind, docs: Sequence[Document]
+) -> Headers:
     """Warns of the claims whose volumes are on the hosts that are being deleted, and of results
     that are discarded."""
-    if kind.name in ("Pod", "Job", "CronJob"):
-        objects = filter(None, (context.cache.snapshot.find(key_in(doc)) for doc in docs))
-        losses = (loss for obj in objects for loss in _discarded(obj, context.cache.snapshot))
+    if kind.name == "Pod":
+        losses = filter(None, (_discarded(context, options, doc) for doc in docs))
         return statuses.warning_headers(tuple(islice(losses, 10)))
     if kind.name not in ("Node", "Member"):
         return ()
@@ -217,14 +229,6 @@ def _stranding(context: Context, kind: Kind, docs: Sequence[Document]) -> Header
 
     found = (stranded.warnings(doc["metadata"]["name"], context.cache.snapshot) for doc in docs)
     return statuses.warning_headers(tuple(text for each in found for text in each))
-
-
-def _discarded(obj: Object, snapshot: Snapshot) -> Iterator[str]:
-    if isinstance(obj, Pod):
-        yield from filter(None, (discarding(obj),))
-    else:
-        for part in snapshot.owned(Pod if isinstance(obj, Job) else Job, obj.metadata.uid or ""):
-            yield from _discarded(part, snapshot)
 
 
 async def delete_collection(context: Context, route: ApiRoute, request: Request) -> Reply:
@@ -238,9 +242,10 @@ async def delete_collection(context: Context, route: ApiRoute, request: Request)
             _refuse_running_host(context, doc)
             _refuse_member_while_behind(context, doc)
             batch.admit_delete(doc)
+        headers = _losses(context, options, kind, docs)
         if not docs or dry_run(request) or options.dry_run:
             break
-        writes = [options.write(key_in(doc), doc) for doc in docs]
+        writes = [_deletion(context, options, doc) for doc in docs]
         try:
             docs = [written.doc for written in await commit_edit(context, writes)]
         except NotFound:  # One was deleted meanwhile, so the whole commit failed.
@@ -250,7 +255,7 @@ async def delete_collection(context: Context, route: ApiRoute, request: Request)
         revision = context.store.revision()
         break
     listed = as_list(kind.name, kind.api_version, {"resourceVersion": str(revision)}, docs)
-    return Reply.json(listed, 200, _stranding(context, kind, docs))
+    return Reply.json(listed, 200, headers)
 
 
 @frozen
@@ -327,11 +332,12 @@ def grace_of(doc: Document, asked_s: int | None) -> int:
         return 0
     if status.get("phase") in ("Succeeded", "Failed") and not is_waking(doc):
         return 0
+    for_results_s = LEAST_GRACE_S if spec.get("results") else 0
     if asked_s is not None:
-        return asked_s
+        return max(asked_s, for_results_s)
     stated = spec.get("terminationGracePeriodSeconds")
     least_s = least_grace_s(doc.get("metadata", {}).get("labels") or {})
-    return _GRACE_DEFAULT_S if stated is None else max(int(stated), least_s)
+    return _GRACE_DEFAULT_S if stated is None else max(int(stated), least_s, for_results_s)
 
 
 async def known_fields(

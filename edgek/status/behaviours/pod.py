@@ -167,7 +167,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
         return Verdict(SETTLING, "starting", 0.0)
     if pod.status.phase == podstate.SUCCEEDED:
         return Verdict(SETTLED, "completed", ended_s)
-    if (copy := results.pending_copy(pod)) and not podstate.is_deleting(pod):
+    if copy := results.pending_copy(pod):
         from edgek.status.explain.results import verdict as of_copy
 
         return of_copy(pod, copy, now)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from edgek.api import results
+from edgek.api.kinds.pod_state import is_deleting
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.remedies.advice import command, namespace_words
@@ -16,14 +17,16 @@ def verdict(pod: Pod, copy: Condition, now: float) -> Verdict:
     claim, host = results.claim_key(pod), pod.spec.node_name
     since_s = seconds_since(copy.last_transition_time, now)
     if copy.reason == results.COPYING:
-        return Verdict(SETTLED, f"copying its results to the volume {claim.name}", since_s)
+        state = SETTLING if is_deleting(pod) else SETTLED
+        return Verdict(state, f"copying its results to the volume {claim.name}", since_s)
     reason = f"its results stay on host {host} for now: {copy.message}"
     if copy.reason == results.WAITING and since_s < PATIENCE_S:
         return Verdict(SETTLING, reason, since_s, changes_in_s=PATIENCE_S - since_s)
     place = copy.facts.get("path", "the pod's emptyDir")
     fetch = Step(f"take the files from {place} as root", host=host or "", is_choice=True)
+    by_force = edgek("delete", f"pod/{pod.key.name}", "--force", *namespace_words(pod.key))
     again = ", after which its Job runs it again unless you delete that too"
-    discard = Step("give them up with", command("delete", pod.key), again, is_choice=True)
+    discard = Step("give them up with", by_force, "" if is_deleting(pod) else again, is_choice=True)
     if copy.reason == results.WAITING:
         look = Step("see what holds up the volume with", command("why", claim))
         return Verdict(UNSETTLED, reason, since_s, remedy=(look, fetch, discard), causes=(claim,))

@@ -14,6 +14,7 @@ from edgek.api.kinds.gitsource import GitSource
 from edgek.api.machinery import times
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import Pod
+from edgek.api.results import is_copying
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import root
 from edgek.controllers.admission.reserved import is_record
@@ -54,7 +55,7 @@ def _deletion(obj: Object, snapshot: Snapshot, now: float) -> Iterator[str]:
             yield f"waiting for finalizer {finalizer}: edgek removes it when the namespace is empty"
         else:
             yield f"waiting for finalizer {finalizer}; whoever added it must remove it"
-    if isinstance(obj, Pod) and obj.spec.node_name and not meta.finalizers:
+    if isinstance(obj, Pod) and obj.spec.node_name and not (meta.finalizers or is_copying(obj)):
         yield f"waiting for node {obj.spec.node_name} to stop its containers"
     if isinstance(obj, Namespace):
         condition = get_condition(obj.status.conditions, REMAINING)

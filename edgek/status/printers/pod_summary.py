@@ -33,12 +33,13 @@ def pod_status(doc: Document) -> str:
     """ "Running", "Init:1/2", "CrashLoopBackOff", "Terminating", ..."""
     status = doc.get("status", {})
     phase = status.get("phase") or "Pending"
-    if doc["metadata"].get("deletionTimestamp"):
-        return "Unknown" if status.get("reason") == "NodeLost" else "Terminating"
-    if any(c.get("reason") == NODE_AWAY for c in status.get("conditions") or ()):
-        return "Unknown"  # its node is unreachable
     conditions = status.get("conditions") or ()
-    if phase == "Running" and any(c["type"] == COPIED for c in conditions):
+    is_copying = phase == "Running" and any(c["type"] == COPIED for c in conditions)
+    if doc["metadata"].get("deletionTimestamp") and not is_copying:
+        return "Unknown" if status.get("reason") == "NodeLost" else "Terminating"
+    if any(c.get("reason") == NODE_AWAY for c in conditions):
+        return "Unknown"  # its node is unreachable
+    if is_copying:
         return "CopyingResults"
     starting = _init_status(doc)
     if starting and not _holds(status, "Initialized"):

@@ -58,8 +58,6 @@ def test_results_outlast_a_power_cut_and_are_read_at_night():
         server.edgek("wait", "--for=condition=failed", "job/crash", "--timeout=120s")
         until(lambda: "CopyingResults" in server.edgek("get", "pods"), "the copy that waits")
         (waiting,) = pods_of(server, "slow")
-        drain = server.run("edgek", "drain", bench.name, "--dry-run", check=False)
-        assert "results have not arrived" in drain.stderr
         is_recorded = "its results are kept in /"  # That is said once they are synced.
         why = ("why", f"pod/{waiting['metadata']['name']}")
         until(lambda: is_recorded in server.edgek(*why, check=False), "the place of the files", 120)

@@ -120,15 +120,19 @@ async def test_a_claim_that_is_being_deleted_refuses_the_results_of_new_jobs():
         await it.put(old)
 
 
-async def test_a_deletion_and_an_eviction_say_which_results_they_discard():
+async def test_only_a_deletion_by_force_discards_results_and_says_so():
     async with cluster() as it:
         job = (await it.create("", sending_to("results"))).json()
         owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "x", "controller": True}
         owner["uid"] = job["metadata"]["uid"]
         spec = job["spec"]["template"]["spec"]
         spec["results"]["folder"] = "x/0"
+        spec |= {"nodeName": "n1", "terminationGracePeriodSeconds": 0}
         sender = doc("Pod", "x-0", meta={"ownerReferences": [owner]}, spec=spec)
         await it.put(sender)
+        by_force = f"{path(sender)}?dryRun=All&gracePeriodSeconds=0"
+        killed = await it.ask("", "DELETE", by_force)
+        assert killed.json()["metadata"]["deletionGracePeriodSeconds"] == 1
         copying = {"conditions": [{"type": "edgek.dev/ResultsCopied", "status": "False"}]}
         await it.world.store.commit([PutStatus(ObjectKey("Pod", "shop", "x-0"), copying)])
         for method, at in (
@@ -137,7 +141,10 @@ async def test_a_deletion_and_an_eviction_say_which_results_they_discard():
             ("DELETE", path(job)),
         ):
             answer = await it.ask("", method, f"{at}?dryRun=All")
-            assert "deleting pod x-0 discards its results" in answer.headers["warning"]
+            assert "warning" not in answer.headers
+        answer = await it.ask("", "DELETE", by_force)
+        assert "deleting pod x-0 by force discards its results" in answer.headers["warning"]
+        assert answer.json()["metadata"]["deletionGracePeriodSeconds"] == 0
 
 
 async def test_a_statefulset_cannot_adopt_a_powerful_revision():

@@ -298,6 +298,8 @@ class Pods:
         if pod.spec.restart_policy == "Never" and not podstate.is_terminal(pod):
             exited.setdefault(uid, "Failed")
             self._publish_exit(pod)
+        if uid in self._busy:  # It copies its results.
+            return
         try:
             self.agent.commit(Delete(pod.key, uid=pod.metadata.uid), who="pods")
         except EdgekError:

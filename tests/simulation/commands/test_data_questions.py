@@ -14,7 +14,13 @@ import pytest
 
 from edgek.cli.root import edgek
 from edgek.client import console
-from tests.simulation.commands.data_cases import copies, mounts, stopping, versions  # noqa: F401
+from tests.simulation.commands.data_cases import (  # noqa: F401
+    copies,
+    mounts,
+    results,
+    stopping,
+    versions,
+)
 from tests.simulation.commands.data_cases.case import CASES
 from tests.simulation.commands.data_commands import SIMULATED
 from tests.simulation.commands.new_machine import installed_machine
@@ -27,7 +33,7 @@ WITH_SOURCE = [name for name, case in CASES.items() if case.has_source]
 # The commands of SIMULATED that have no case, by the reason why they meet no question about data.
 NO_QUESTION = {
     "It names what it removes or changes.": """
-        compose rm, delete, node remove, project delete-point, project dismiss,
+        compose rm, node remove, project delete-point, project dismiss,
         project remove, volume chown, volume cp, volume delete-snapshot, volume purge, volume rm""",
     "It takes the present data along, and keeps what it leaves.": """
         drain, project move, volume move""",

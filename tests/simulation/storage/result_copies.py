@@ -25,7 +25,6 @@ from attrs import evolve
 
 from edgek.api import results
 from edgek.api.codec import unstructure_part
-from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
@@ -33,6 +32,7 @@ from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.cluster.store.api import PutStatus
+from edgek.controllers.jobs.discarding import why_discarded
 from edgek.errors import EdgekError
 from edgek.host.mounts.prepare import empty_dir
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
@@ -102,10 +102,12 @@ class ResultCopies:
             conditions = set_condition(pod.status.conditions, condition, at)
             return evolve(pod, status=evolve(pod.status, conditions=conditions))
 
-        if uid in ended or pod.spec.results is None or podstate.is_deleting(pod):
+        has_run = pod.spec.results is not None and uid in agent.machine.ran
+        if uid in ended or not has_run or why_discarded(pod, agent.snapshot):
             publish(showing(ended[uid]) if ended.get(uid) else pod)
             return
-        copying = showing(Condition(type=results.COPIED, status="False", reason=results.COPYING))
+        waits = Condition(type=results.COPIED, status="False", reason=results.COPYING)
+        copying = showing(evolve(waits, facts={"phase": agent.machine.exited[uid]}))
         status = unstructure_part(copying.status)
         agent.commit(PutStatus(pod.key, status, uid=uid, durable=True), who="pods")
         agent.pods._busy.add(uid)
@@ -119,7 +121,7 @@ class ResultCopies:
         events = SimpleNamespace(emit=volumes._emit)
         deps = SimpleNamespace(config=agent.config, claims=volumes.storage, events=events)
         outcome = None
-        while (now := agent.snapshot.find(pod.key)) and not podstate.is_deleting(now):
+        while (now := agent.snapshot.find(pod.key)) and not why_discarded(now, agent.snapshot):
             try:
                 if not self.is_held:
                     await results_copy.copy(pod, deps, folder, lambda: None)

@@ -208,13 +208,14 @@ def frozen_meanwhile(world: ResultsWorld, _: object, at: Step) -> int:
 
 
 def deleted_meanwhile(world: ResultsWorld, _: object, at: Step) -> int:
-    """The Job is deleted while the claim's host is off with an unfinished copy."""
+    """The pods are deleted by force while the claim's host is off with an unfinished copy."""
     holder, other = world.holder(), world.other()
     top = world.copies.directory(holder.agent, "default", CLAIM)
     world.release(at, lambda _: night(world, holder))
     world.await_(lambda: holder.agent is None, f"there is no step {at}")
     expect((top / INCOMING).exists(), "there is no unfinished copy")
     world.do(other, "edgek delete job/fit --wait=false")
+    world.do(other, "edgek delete pods --all --force --wait=false")
     world.calm()
     world.net.run(2 * SEEN_S)
     world.copies.check("default", CLAIM, None)

@@ -23,6 +23,7 @@ from edgek.api.pod import Pod
 from edgek.api.priority import PriorityClass
 from edgek.api.quantity import Quantity, Resources
 from edgek.api.registry import KINDS, Kind
+from edgek.api.results import is_copying
 from edgek.cluster.cache.claims import default_among
 from edgek.controllers.admission.request import AdmissionRequest, OverLimit, Tally, View
 from edgek.controllers.admission.steps import amounts
@@ -104,6 +105,8 @@ def usage(obj: Object, quota: ResourceQuota, view: View) -> Resources:
 
 
 def _usage(obj: Object, view: View) -> Iterator[tuple[str, Quantity]]:
+    if isinstance(obj, Pod) and is_copying(obj):
+        return
     kind = KINDS.of(type(obj))
     yield _count_name(kind), ONE
     if kind.plural in _COUNTED_BY_PLURAL:

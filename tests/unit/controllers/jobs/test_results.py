@@ -12,12 +12,17 @@ from edgek.api.decoding import decode
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
 from edgek.api.pod import Pod
+from edgek.client.failure import Failure
+from edgek.client.watching import Deadline
 from edgek.cluster.cache import claims
-from edgek.cluster.store.api import Bind
-from edgek.controllers.nodes import draining
+from edgek.cluster.store.api import Bind, Delete
+from edgek.controllers.jobs.discarding import why_discarded
+from edgek.controllers.runtime import writes
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import EdgekError
+from edgek.procedures.hosts import blocking_drain
 from edgek.status.behaviours.job import JOB
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.pod_summary import pod_status
@@ -146,16 +151,120 @@ def test_a_job_completes_when_the_results_have_arrived():
     assert f"results, under {results.pod_folder(pod).partition('/')[0]}" in lines
 
 
-def test_a_pod_that_is_deleted_while_it_copies_has_not_succeeded():
+def delete(bench, pod):
+    bench.commit(writes.delete(pod))
+    bench.settle()
+
+
+def interrupted(bench, pod, reason=""):
+    """Its node has stopped it, and reports that it copies."""
+    pod = bench.snapshot.find(pod.key)
+    status = results.before_copy(evolve(pod.status, reason=reason), times.from_epoch(bench.now))
+    bench.commit(*put_status(pod, status))
+    bench.settle()
+
+
+@pytest.mark.parametrize("policy", ["Failed", "TerminatingOrFailed"])
+def test_a_pod_that_is_deleted_while_it_copies_keeps_its_success(policy):
+    bench = running(podReplacementPolicy=policy, backoffLimit=0)
+    copies(bench, pod := active(bench)[0])
+    delete(bench, pod)
+    assert (active(bench), conditions(job_of(bench))) == ([], {})
+    arrives(bench, pod)
+    assert conditions(job_of(bench)) == COMPLETE
+    assert job_of(bench).status.failed is None
+
+
+def test_a_pod_whose_results_are_given_up_has_not_succeeded():
     bench = running(podReplacementPolicy="Failed")
     copies(bench, pod := active(bench)[0])
-    refused = draining.refusal(
-        "n1", [bench.doc(Pod, pod.key.name)], force=False, ignore_daemonsets=False
-    )
-    assert "results have not arrived" in refused[0]
-    bench.delete(Pod, pod.key.name)
+    bench.commit(Delete(pod.key))
     bench.run_all()
     assert (job_of(bench).status.succeeded, job_of(bench).status.failed) == (None, 1)
+
+
+@pytest.mark.parametrize("is_evicted", [True, False])
+def test_the_replacement_of_an_interrupted_pod_needs_no_room_or_quota_of_it(is_evicted):
+    bench = Bench()
+    hard = {"pods": "1", "count/pods": "1"}
+    quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}}
+    bench.apply(json.dumps(quota | {"spec": {"hard": hard}}))
+    whole = {"requests": {"cpu": str(bench.node().status.allocatable["cpu"])}}
+    container = {"name": "c", "image": "img:1", "resources": whole}
+    start(bench, results_doc({"containers": [container]}, podReplacementPolicy="Failed"))
+    (old,) = active(bench)
+    if not is_evicted:
+        delete(bench, old)
+    interrupted(bench, old, "Evicted" if is_evicted else "")
+    bench.advance(60)
+    (new,) = (pod for pod in active(bench) if pod.key != old.key)
+    assert new.spec.node_name
+    assert results.is_copying(bench.snapshot.find(old.key))
+
+
+def test_only_a_deleted_pod_gives_up_its_results_with_its_claim():
+    def why():
+        return why_discarded(bench.snapshot.find(pod.key), bench.snapshot)
+
+    for first in (Pod, PersistentVolumeClaim):
+        bench = running()
+        copies(bench, pod := active(bench)[0])
+        deletions = [writes.delete(pod), writes.delete(claim_of(bench))]
+        bench.commit(deletions.pop(first is not Pod))
+        assert why() == ""
+        bench.commit(*deletions)
+        assert why() == "the volume results was deleted"
+
+
+class Draining:
+    """The API of a node with one deleted pod, whose copy advances for some seconds."""
+
+    def __init__(self, advances_s, ends_s):
+        self.now, self._advances_s, self._ends_s = 0.0, advances_s, ends_s
+
+    def pod(self):
+        copy = {"type": results.COPIED, "status": "False", "message": "the disk is full"}
+        copy["lastProbeTime"] = str(min(self.now, self._advances_s) // 15)
+        doc = bare_pod() | {"status": {"phase": "Running", "conditions": [copy]}}
+        doc["metadata"] |= {"namespace": "lab", "uid": "u"}
+        return doc if self.now < self._ends_s else None
+
+    async def ask(self, method, path, body=None, tolerated=()):
+        return {"items": list(filter(None, [self.pod()])), "state": "Stays"}
+
+    async def until(self, kind, meta, test, seconds):
+        self.now += 0 if test(self.pod()) else seconds
+        return test(self.pod())
+
+    def drain(self):
+        async def report(progress):
+            self.last = progress.state
+
+        blocking_drain.run(
+            draining.Drain(self, report).run("n1", [self.pod()], None, Deadline(300))
+        )
+
+
+def test_a_drain_waits_for_as_long_as_a_copy_advances():
+    (api := Draining(advances_s=HOUR, ends_s=HOUR)).drain()
+    assert (api.last, api.now) == ("Drained", HOUR)
+
+
+def test_a_drain_names_the_copies_that_have_not_advanced_for_a_minute():
+    api = Draining(advances_s=90, ends_s=HOUR)
+    with pytest.raises(Failure, match="no progress for 60s:\n  pod lab/p: the disk is full"):
+        api.drain()
+    assert api.now == 90 + 60
+
+
+def test_a_deleted_pod_whose_results_cannot_arrive_names_the_way_out():
+    bench = running()
+    delete(bench, pod := active(bench)[0])
+    report_copy(bench, pod, "False", results.NO_ROOM, "the disk is full")
+    verdict = settled(bench.snapshot.find(pod.key), bench.snapshot, bench.now)
+    assert (verdict.state, "the disk is full" in verdict.reason) == ("Unsettled", True)
+    assert "--force" in str(verdict.steps[-1].command)
+    assert pod_status(bench.doc(Pod, pod.key.name)) == "CopyingResults"
 
 
 def change(**spec):
