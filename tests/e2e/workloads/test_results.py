@@ -89,3 +89,54 @@ def test_results_outlast_a_power_cut_and_are_read_at_night():
         late = {name.rpartition("/")[2]: text for name, text in files_in(server, "late").items()}
         assert json.loads(late.pop("edgek-run.info"))["containers"][0]["imageID"] == ran
         assert late == {"value": "0\n", "c.log": "fit 0\n"}
+
+
+TRAINING = """trap 'echo 2 > /out/checkpoint; echo saved; exit 0' TERM
+echo 1 > /out/epoch; echo working; while :; do sleep 0.2; done"""
+
+
+def working(server, job):
+    until(lambda: "working" in server.edgek("logs", f"job/{job}", check=False), f"{job}'s log", 90)
+    (pod,) = pods_of(server, job)
+    return pod
+
+
+def checkpoint_of(pod):
+    job_folder = pod["spec"]["results"]["folder"].partition("/")[0]
+    folder = f"{job_folder}/failed-{pod['metadata']['name']}"
+    files = {"epoch": "1\n", "checkpoint": "2\n", "c.log": "working\nsaved\n"}
+    return {f"{folder}/{name}": text for name, text in files.items()}
+
+
+def test_a_checkpoint_comes_home_after_a_preemption_a_deletion_a_drain_and_a_power_cut():
+    with hosts(2, NAME) as (server, bench):
+        server.edgek("label", "node", bench.name, f"{PART_TIME}=true")
+        cpus = server.json("get", "node", bench.name)["status"]["allocatable"]["cpu"]
+        priority = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "value": 100}
+        server.apply(json.dumps(priority | {"metadata": {"name": "urgent"}}))
+        server.apply(claim(storageClassName="missing"))  # No copy can begin.
+        pods = {}
+        for name, more in (("train", {}), ("urgent", {"priorityClassName": "urgent"})):
+            doc = json.loads(sweep(name, TRAINING, "late", completions=1, backoffLimit=0))
+            spec = doc["spec"]["template"]["spec"]
+            spec["containers"][0]["resources"] = {"requests": {"cpu": cpus}}
+            spec.update(more)
+            server.apply(json.dumps(doc))
+            pods[name] = working(server, name)
+        server.edgek("delete", "job/train")
+        refused = server.run("edgek", "delete", "pvc/late", check=False)
+        assert "have not arrived" in refused.stderr
+        drain = server.run("edgek", "drain", bench.name, check=False)
+        assert (drain.returncode, "made no progress" in drain.stderr) == (1, True), drain.stderr
+        for pod in pods.values():
+            assert pod["metadata"]["name"] in drain.stderr
+        stuck = f"pod/{pods['train']['metadata']['name']}"
+        assert f"edgek delete {stuck} --force" in server.edgek("why", stuck, check=False)
+
+        cluster("kill", bench.name, name=NAME)
+        server.apply(claim())
+        cluster("restart", bench.name, name=NAME)
+        until(lambda: not server.json("get", "pods")["items"], "the end of the copies", 120)
+        server.edgek("drain", bench.name)
+        expected = checkpoint_of(pods["train"]) | checkpoint_of(pods["urgent"])
+        assert expected.items() <= files_in(server, "late").items()

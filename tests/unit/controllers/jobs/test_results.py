@@ -19,6 +19,7 @@ from edgek.client.watching import Deadline
 from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Bind, Delete
 from edgek.controllers.jobs.discarding import why_discarded
+from edgek.controllers.nodes import draining
 from edgek.controllers.runtime import writes
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import EdgekError
