@@ -225,7 +225,7 @@ class Draining:
 
     def pod(self):
         copy = {"type": results.COPIED, "status": "False", "message": "the disk is full"}
-        copy["lastProbeTime"] = str(min(self.now, self._advances_s) // 15)
+        copy["lastProbeTime"] = str(int(min(self.now, self._advances_s)) // 15)
         doc = bare_pod() | {"status": {"phase": "Running", "conditions": [copy]}}
         doc["metadata"] |= {"namespace": "lab", "uid": "u"}
         return doc if self.now < self._ends_s else None
