@@ -90,6 +90,8 @@ class Verdict:
     # The object that is missing or unusable. All roots that lack the same one are one cause.
     about: ObjectKey | None = field(default=None, kw_only=True)
     is_rolled_back: bool = field(default=False, kw_only=True)  # So waiting for it is in vain.
+    # The object is Unsettled itself, but only a warning for the cluster.
+    is_owners_matter: bool = field(default=False, kw_only=True)
     # The absent part-time hosts without which this Settled object cannot go on.
     awaited_hosts: tuple[str, ...] = field(default=(), kw_only=True)
 
@@ -186,8 +188,11 @@ def summarise(answers: Iterable[tuple[ObjectKey, Verdict]]) -> Summary:
     found.sort(key=lambda item: item[1].state != UNSETTLED)
     if not found:
         return Summary(SETTLED, "all objects are in their desired state", ())
-    key, worst = found[0]
-    more = f", and {len(found) - 1} more" if len(found) > 1 else ""
+    shared = [item for item in found if not item[1].is_owners_matter]
+    if not shared:
+        return Summary(SETTLED, "only Jobs that were made by hand have failed", tuple(found))
+    key, worst = shared[0]
+    more = f", and {len(shared) - 1} more" if len(shared) > 1 else ""
     return Summary(worst.state, f"{key}: {worst.reason}{more}", tuple(found))
 
 

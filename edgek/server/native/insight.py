@@ -13,6 +13,7 @@ from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
@@ -228,7 +229,8 @@ def _host_status(context: Context) -> Document:
 async def why(
     context: Context, kind: Kind, key: ObjectKey, at: Moment | None = None
 ) -> dict[str, Any]:
-    """{"kind", "namespace", "name", "settled", "causes", "lines"}. Raises NotFound."""
+    """{"kind", "namespace", "name", "settled", "causes", "lines"}, and a Job's "progress".
+    Raises NotFound."""
     snapshot, now = at or moment(context)
     obj = snapshot.find(key)
     if obj is None:
@@ -242,7 +244,13 @@ async def why(
             causes.append(_with_message(context, cause))
             await turn.rest()
     lines = list(explain(obj, snapshot, now))
-    return {**named, "settled": entry, "causes": causes, "lines": lines}
+    answer = {**named, "settled": entry, "causes": causes, "lines": lines}
+    if isinstance(obj, Job):
+        from edgek.status.reports import job_progress  # An idle agent does not need its memory.
+
+        await turn.rest()
+        answer["progress"] = job_progress.of(obj, snapshot)
+    return answer
 
 
 async def host_path_warnings(context: Context, request: Request, key: ObjectKey) -> list[str]:

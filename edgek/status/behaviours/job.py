@@ -6,11 +6,12 @@ from collections.abc import Iterator, Mapping
 
 from attrs import evolve
 
+from edgek.api.answers.jobs import counts_of
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.job import Job
+from edgek.api.kinds.job import Job, indexes_of
 from edgek.api.pod import Pod
 from edgek.api.remedies.advice import command
-from edgek.api.remedies.steps import Step
+from edgek.api.remedies.steps import Step, Steps
 from edgek.api.results import job_folder
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
@@ -26,7 +27,7 @@ from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.owned_pods import refused, waited_for, worst_pod
 from edgek.status.behaviours.registry import settled
-from edgek.status.explain import interrupted, owners
+from edgek.status.explain import failed_indexes, failed_jobs, interrupted, owners
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import human, seconds_of
@@ -56,17 +57,7 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Ver
     if record.verdict is not None:
         since_s = max(0.0, now - record.verdict.at)
         if not record.verdict.succeeded:
-            reason = f"failed: {record.verdict.message}"
-            cron = controller.cron_job_of(job, snapshot)
-            last = CronRecord.of(cron).last if cron is not None else None
-            if record.finished_at is not None and last is not None and not last.failure:
-                return Verdict(SETTLED, f"{reason}; a later run succeeded", since_s)
-            told = owners.told(job, snapshot, " has failed", owners.STAYS_DOWN)
-            step = Step("read why:", wording.compose_command("logs", job, snapshot))
-            if told is None:
-                again = Step("run:", command("delete", job.key), ", and apply it again")
-                step = after_failure(job, again, snapshot)
-            return Verdict(UNSETTLED, reason, since_s, remedy=step, told=told)
+            return _failed(job, record, f"failed: {record.verdict.message}", since_s, snapshot)
         if record.finished_at is None:
             return Verdict(SETTLING, "succeeded; waiting for its other pods to stop", since_s)
         return Verdict(SETTLED, "completed", since_s)
@@ -90,24 +81,56 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Ver
     return Verdict(SETTLING, reason, since_s)
 
 
+def _failed(
+    job: Job, record: JobRecord, reason: str, since_s: float, snapshot: Snapshot
+) -> Verdict:
+    cron = controller.cron_job_of(job, snapshot)
+    last = CronRecord.of(cron).last if cron is not None else None
+    if record.finished_at is not None and last is not None and not last.failure:
+        return Verdict(SETTLED, f"{reason}; a later run succeeded", since_s)
+    if taken_over := failed_jobs.taken_over(job, snapshot):
+        return Verdict(SETTLED, f"{reason}; {taken_over}", since_s)
+    if told := owners.told(job, snapshot, " has failed", owners.STAYS_DOWN):
+        step = Step("read why:", wording.compose_command("logs", job, snapshot))
+        return Verdict(UNSETTLED, reason, since_s, remedy=step, told=told)
+    return Verdict(
+        UNSETTLED,
+        reason,
+        since_s,
+        remedy=_steps_after_failure(job, snapshot),
+        topic=failed_jobs.topic_of(job, snapshot),
+        is_owners_matter=failed_jobs.is_made_by_hand(job, snapshot),
+    )
+
+
+def _steps_after_failure(job: Job, snapshot: Snapshot) -> Steps:
+    delete = command("delete", job.key)
+    retry = failed_jobs.retry_command(job, snapshot)
+    if not retry:
+        return (after_failure(job, Step("run:", delete, ", and apply it again"), snapshot),)
+    give_up = Step("give it up with", delete, is_choice=True)
+    if job.spec.is_indexed:  # `why` names a log for each cause.
+        return Step("run:", retry), give_up
+    return after_failure(job, Step("run:", retry), snapshot), give_up
+
+
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
     """Return the step that finds out why a Job has failed, and then takes the step `again`."""
     admitted = [p for p in controller.pods_of(job, snapshot) if not interruptions.was_rejected(p)]
     if failed := _last_failed(admitted):
-        is_restarted = ending.was_ended(failed) and podstate.restarts(failed)
-        logs = command("logs", failed.key, *(["--previous"] if is_restarted else []))
+        logs = failed_indexes.logs_command(failed)
         return Step("read why with", logs, ", and correct that", then=again)
     return Step("correct what has made it fail", then=again)
 
 
 def _last_failed(pods: list[Pod]) -> Pod | None:
-    """A pod that has failed by itself says more than one that its Job has ended."""
     failed = (pod for pod in pods if pod.status.phase == podstate.FAILED)
-    return max(failed, key=lambda p: (not ending.was_ended(p), podstate.ended_at(p)), default=None)
+    return max(failed, key=failed_indexes.telling_order, default=None)
 
 
 def _progress(job: Job) -> str:
-    return f"{job.status.succeeded or 0} of {counted(job.spec.completions or 1, 'completion')}"
+    total = indexes_of(job.spec).bit_count()
+    return f"{job.status.succeeded or 0} of {counted(total, 'completion')}"
 
 
 def _retry(record: JobRecord, now: float) -> str:
@@ -118,17 +141,24 @@ def _retry(record: JobRecord, now: float) -> str:
 def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     from edgek.controllers.scheduler.queue import Queue
     from edgek.status.explain.queued import reservations
+    from edgek.status.reports import job_progress
 
     record, spec, pods = JobRecord.of(job), job.spec, controller.pods_of(job, snapshot)
     active = counted(job.status.active or 0, "pod")
     place = snapshot.derived(Queue).places.get(job.metadata.uid or "")
     is_bound = any(pod.spec.node_name for pod in pods if podstate.is_active(pod))
     state = f"waiting at place {place} in the queue" if place and not is_bound else "active"
-    yield f"{_progress(job)}, {active} {state}, {record.failed} failed"
+    progress = job_progress.counted(job, pods)
+    if spec.is_indexed:
+        total = f"{progress['total']} {'index' if progress['total'] == 1 else 'indexes'}"
+        yield ": ".join(filter(None, (total, counts_of(progress))))
+        if place and not is_bound:
+            yield state
+    else:
+        yield f"{_progress(job)}, {active} {state}, {record.failed} failed"
+    yield from progress["causes"]
     if record.verdict is not None:
         yield f"{record.verdict.reason}: {record.verdict.message}"
-        if not record.verdict.succeeded:
-            yield "a failed Job is not retried; delete it, and create it again if it should run"
     elif spec.suspend:
         yield "suspended; set spec.suspend to false to run it"
     else:
@@ -142,14 +172,15 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
         )
         yield from filter(None, causes)
     yield from interrupted.why(record)
-    if failed := _last_failed(pods):
+    if not progress["causes"] and (failed := _last_failed(pods)):
         yield from _last_failure(failed)
     if results := spec.template.spec.results:
         yield f"its results go to the volume {results.claim_name}, under {job_folder(job)}"
     if record.finished_at is not None and spec.ttl_seconds_after_finished is not None:
         left_s = record.finished_at + spec.ttl_seconds_after_finished - now
         yield f"it is deleted with its pods in {human(max(0.0, left_s))}"
-    yield from waited_for(tuple(p for p in pods if not podstate.is_terminal(p)), snapshot, now)
+    unended = tuple(pod for pod in pods if not podstate.is_terminal(pod))
+    yield from waited_for(unended, snapshot, now, groups_alike=True)
 
 
 def _last_failure(pod: Pod) -> Iterator[str]:

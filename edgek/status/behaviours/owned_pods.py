@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from edgek.api import parsed_texts
@@ -128,15 +129,23 @@ def all_ready_s(pods: Iterable[Pod], now: float) -> float:
     return min((seconds_since(c.last_transition_time, now) for c in conditions), default=0.0)
 
 
-def waited_for(pods: tuple[Pod, ...], snapshot: Snapshot, now: float) -> Iterator[str]:
-    """List the pods that are not settled, with the reason for each."""
+def waited_for(
+    pods: tuple[Pod, ...], snapshot: Snapshot, now: float, *, groups_alike: bool = False
+) -> Iterator[str]:
+    """List the pods that are not settled, with the reason for each. If it `groups_alike`, pods
+    with the same reason share a line."""
     yield from condition_messages(pods, VOLUMES_KEPT)
     yield from older_values(pods, snapshot)
     answers = [(pod, settled(pod, snapshot, now)) for pod in pods]
     waiting = [(pod, answer) for pod, answer in answers if answer.state != SETTLED]
-    for pod, answer in waiting[:PODS_SHOWN_MAX]:
-        yield f"waiting for Pod {pod.metadata.name}: {answer.reason} (for {answer.since_s:.0f}s)"
-    if len(waiting) > PODS_SHOWN_MAX:
-        yield f"and for {counted(len(waiting) - PODS_SHOWN_MAX, 'more pod')}"
+    groups = defaultdict[str, list[tuple[Pod, Verdict]]](list)
+    for pod, answer in waiting:
+        groups[answer.reason if groups_alike else str(pod.key)].append((pod, answer))
+    shown = list(groups.values())[:PODS_SHOWN_MAX]
+    for (pod, answer), *alike in shown:
+        who = f"{pod.metadata.name} and {len(alike)} more" if alike else pod.metadata.name
+        yield f"waiting for Pod {who}: {answer.reason} (for {answer.since_s:.0f}s)"
+    if left := len(waiting) - sum(map(len, shown)):
+        yield f"and for {counted(left, 'more pod')}"
     for pod, answer in [w for w in waiting if w[1].findings][:1]:
         yield from findings.lines(answer.findings, (top_workload(pod, snapshot) or pod).key)

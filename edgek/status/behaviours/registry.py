@@ -15,6 +15,7 @@ from edgek.api.core import Event, Service
 from edgek.api.decoding import unhonoured
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import LabelSelector, Object, ObjectKey
@@ -268,7 +269,15 @@ def _parts(obj: Object, view: Snapshot) -> Sequence[Object]:
         return view.list(Pod, obj.key.namespace, LabelSelector(match_labels=obj.spec.selector))
     if obj.KIND in ROUTES:  # Of their backends, only the waiting ones can be many.
         return [pod for pod in view.on_node("") if pod.key.namespace == obj.key.namespace]
-    return view.owned(Object, obj.metadata.uid or "")
+    return _owned(obj, view)
+
+
+def _owned(obj: Object, view: Snapshot) -> Sequence[Object]:
+    """Leave out a Job's finished pods. They may be thousands, and the Job has their results."""
+    owned = view.owned(Object, obj.metadata.uid or "")
+    if not isinstance(obj, Job):
+        return owned
+    return [it for it in owned if not (isinstance(it, Pod) and is_terminal(it))]
 
 
 def preparing(obj: Object, snapshot: Snapshot) -> Sliced[None]:
@@ -289,8 +298,10 @@ def judging_around(obj: Object, view: Snapshot, now: float) -> Sliced[Summary]:
             verdict = verdicts[each.key] = yield from judging(each, view, now)
             if verdict.state != SETTLED:
                 waiting += filter(None, map(view.find, verdict.causes))
-                waiting += view.owned(Object, each.metadata.uid or "")
-    return (yield from summarising(sorted(verdicts.items()), view))
+                waiting += _owned(each, view)
+    # Whoever asks about the object is concerned, so its failure is more than a warning.
+    own = ((key, evolve(verdict, is_owners_matter=False)) for key, verdict in verdicts.items())
+    return (yield from summarising(sorted(own), view))
 
 
 def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:

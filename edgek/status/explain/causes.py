@@ -205,10 +205,11 @@ class _Graph:
             position = len(remedies) if source.kind == Pod.KIND else 0
             remedies.insert(position, self._verdicts[key].steps)
         steps = next(filter(None, remedies), ())
+        is_warning = all(self._verdicts[root].is_owners_matter for root in roots)
         return Cause(
             key,
             source,
-            verdict.state,
+            WARNING if is_warning else verdict.state,
             verdict.reason,
             remedy_of(steps),
             max(self._verdicts[each].since_s for each in (source, *roots)),

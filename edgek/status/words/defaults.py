@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.job import Job
+from edgek.api.kinds.job import Job, indexes_of
 from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
@@ -38,6 +38,9 @@ def _state(cause: Cause, snapshot: Snapshot) -> str:
     """Say what is true now of the object that a person wrote."""
     match snapshot.find(cause.key):
         case Job() as job:
+            if job.spec.is_indexed:
+                total = indexes_of(job.spec).bit_count()
+                return f"{job.status.succeeded or 0} of its {total} indexes have succeeded"
             done = counted(job.status.succeeded or 0, "pod")
             return f"The Job has {done} that succeeded, and {job.status.active or 0} active"
         case Node() if cause.key.name in snapshot.presence.away:

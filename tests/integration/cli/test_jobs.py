@@ -15,7 +15,7 @@ from edgek.cluster.store.api import Bind, PutStatus
 from edgek.controllers.jobs import job
 from edgek.controllers.runtime import task as runtime
 from edgek.errors import PeerUnavailable
-from tests.support.objects.jobkit import cron_doc, job_doc
+from tests.support.objects.jobkit import cron_doc, job_doc, results_doc
 from tests.support.objects.memberkit import node
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import FakePodIO, serving
@@ -136,6 +136,36 @@ async def test_a_sweep_shows_its_progress_and_where_its_results_are(edgek):
     assert "fit: all 2 succeeded. " in output.text
     assert f"edgek volume cp results:/{folder} .\n" in output.text
     assert "\x1b" not in output.text
+
+
+async def test_a_sweep_ends_with_its_failed_indexes_and_the_retry(edgek):
+    spec = {"each": ["--rate 1", "--rate 2", "--rate 3"], "backoffLimitPerIndex": 0}
+    await apply(edgek, results_doc(name="fit", **spec, parallelism=3))
+    for number, phase in enumerate(("Succeeded", "Failed", "Failed")):
+        await report(edgek, phase, number)
+    await edgek("wait", "--for=condition=failed", "job/fit")
+    folder = results.job_folder(edgek.world.cache.snapshot.get(Job, "default", "fit"))
+    said = await edgek("why", "job/fit")
+    assert "3 indexes: 1 succeeded, 2 failed (1, 2)\n" in said
+    assert "Next: run: `edgek retry job/fit`" in said
+    assert "Warning    job.batch/fit: failed" in await edgek("wait", "--settled", "--fail-fast")
+    await edgek("wait", "--settled", "--fail-fast", "job/fit", code=3)
+
+    async with started(edgek, "retry", "job/fit", "--follow") as output:
+        await output.shows(": 2 queued\n")
+        await report(edgek, "Succeeded", 3)
+        await report(edgek, "Failed", 4)
+        await output.ends(1)
+
+    pod = max(doc["metadata"]["name"] for doc in edgek.world.store.list("Pod").docs)
+    name = pod.rsplit("-", 2)[0]
+    assert output.text.splitlines()[-5:] == [
+        f"{name}: 1 succeeded, and 1 failed (2). Their files and logs are in results:/{folder}.",
+        f"To fetch them: edgek volume cp results:/{folder} .",
+        f"index 2 exited with code 1: edgek logs {pod}",
+        "  2: --rate 3",
+        f"Next: edgek retry job/{name}",
+    ]
 
 
 async def test_a_log_that_was_cut_goes_on_and_a_failure_is_the_exit_code(edgek):

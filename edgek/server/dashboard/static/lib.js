@@ -122,6 +122,12 @@ export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
 export const ErrorNote = ({ error }) =>
   error ? html`<p class="notice bad" role="alert">${harmless(error.message ?? String(error))}</p>` : null;
 
+/** The address of a folder or a file. The path is escaped as in JSON, since a URL can hold only valid Unicode. */
+export function filesHref(namespace, claim, parts = []) {
+  const query = parts.length ? `?${new URLSearchParams({ path: JSON.stringify(parts.join("/")).slice(1, -1) })}` : "";
+  return `#/volumes/${encodeURIComponent(namespace)}/${encodeURIComponent(claim)}${query}`;
+}
+
 /** A bar that shows `value` out of `max`. */
 export function Meter({ value, max, label }) {
   const share = max > 0 ? Math.min(1, value / max) : 0;

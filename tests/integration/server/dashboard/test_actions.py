@@ -5,19 +5,25 @@ import queue
 import re
 import sys
 import threading
+import time
 
 import pytest
 import trio
 from playwright.sync_api import expect
 
+from edgek.api.kinds.job import Job
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import PutStatus, Replace
+from edgek.api.results import COPIED, job_folder
+from edgek.cluster.store.api import Bind, PutStatus, Replace
+from edgek.controllers.jobs import job as job_controller
+from edgek.controllers.runtime import task as runtime
 from edgek.controllers.storage.losses import Loss, marks
 from edgek.status.settledness.fields import record_scaling
 from tests.support.browser import CHROMIUM, chromium, login_link
 from tests.support.cluster.peerkit import until
 from tests.support.network import netns
+from tests.support.objects.jobkit import results_doc
 from tests.support.server.rolekit import SIZE, autoscaler, cluster, doc, path, pod, workload
 from tests.support.server.serverkit import FakePodIO
 from tests.support.storage.offsitekit import writer
@@ -399,3 +405,54 @@ def test_a_restart_of_a_compose_service_keeps_its_pod(page, agent):
     expect(page.get_by_role("dialog")).to_have_count(0)
     assert "edgek.dev/stop" in agent.ask("GET", path(one))["metadata"]["annotations"]
     assert "restartedAt" not in str(agent.ask("GET", path(web)))
+
+
+def test_a_jobs_page_follows_its_indexes_and_leads_to_its_results(page, agent):
+    world = agent.world
+
+    scope = trio.CancelScope()
+
+    async def control(task_status):
+        jobs = [job_controller.make(world.config.node_name)]
+        with scope:
+            await runtime.run(jobs, world.cache, world.store, time.time, task_status=task_status)
+
+    def report(index, status):
+        def find():
+            found = (it["metadata"]["name"] for it in world.store.list("Pod", "default").docs)
+            return next((name for name in found if name.startswith(f"fit-{index}-")), None)
+
+        async def made():
+            await until(find)
+            return ObjectKey("Pod", "default", find())
+
+        key = agent.run(made)
+        agent.commit(Bind(key, world.config.node_name))
+        agent.commit(PutStatus(key, status))
+
+    def ended(phase, code):
+        container = {"name": "c", "state": {"terminated": {"exitCode": code}}}
+        copied = {"type": COPIED, "status": "True", "reason": phase}
+        return {"phase": phase, "containerStatuses": [container], "conditions": [copied]}
+
+    each = [f"--rate {n} '<b>x</b>'" for n in range(6)]
+    agent.put(results_doc(name="fit", each=each, parallelism=6, backoffLimitPerIndex=0))
+    agent.run(world.nursery.start, control)
+    page.goto(f"{page.url.partition('#')[0]}#/object/jobs/default/fit")
+    progress = page.get_by_role("region", name="Progress")
+    expect(progress.get_by_role("definition").first).to_have_text("0 of 6")
+    expect(progress.get_by_role("link")).to_have_count(0)
+
+    for index, status in enumerate((ended("Succeeded", 0), ended("Failed", 3), RUNNING)):
+        report(index, status)
+
+    folder = job_folder(world.cache.snapshot.get(Job, "default", "fit"))
+    terms = ["Succeeded", "Running", "Queued", "Failed", "Results"]
+    expect(progress.get_by_role("term")).to_have_text(terms)
+    values = ["1 of 6", "1", "3", "1 (1)", f"results:/{folder}"]
+    expect(progress.get_by_role("definition")).to_have_text(values)
+    expect(progress).to_contain_text("index 1 exited with code 3: edgek logs fit-1-")
+    expect(progress).to_contain_text("1: --rate 1 '<b>x</b>'")
+    progress.get_by_role("link").click()
+    expect(page).to_have_url(re.compile(rf"#/volumes/default/results\?path={folder}$"))
+    agent.token.run_sync_soon(scope.cancel)

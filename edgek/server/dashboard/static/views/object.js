@@ -3,6 +3,7 @@ import { Actions } from "../actions.js";
 import { Badge, ErrorNote, Loading, ObjectLink, Section, html, objectHref, useState } from "../lib.js";
 import { hasFailed, podTemplate } from "../pods.js";
 import { EventsOf } from "./events.js";
+import { JobProgress } from "./job-progress.js";
 import { Fields } from "./object-fields.js";
 import { useInspection } from "./object-live.js";
 import { Logs } from "./object-logs.js";
@@ -41,6 +42,7 @@ export default function ObjectView({ plural, namespace = "-", name = "", query }
     ${tab === "yaml" && html`<pre class="yaml" tabindex="0" role="region" aria-label="YAML">${revealed && !reveal ? "" : yaml}</pre>`}
     ${tab === "summary" && html`
       ${why && !gone && html`<${Why} why=${why} failed=${hasFailed(object)} />`}
+      ${why?.progress && !gone && html`<${JobProgress} namespace=${metadata.namespace} why=${why} />`}
       <${Fields} object=${object} certificates=${certificates} />
       ${kind === "Secret" && html`<${Section} title="Values"><${SecretValues} secret=${object} revealed=${reveal && revealed} /><//>`}
       <div class="object-columns">

@@ -1,6 +1,6 @@
 // The file browser of one claim: folders, a preview of text, and downloads.
 import { useMay } from "../api.js";
-import { Age, Empty, ErrorNote, Loading, Table, bytes, html, save, useEffect, useRef, useState } from "../lib.js";
+import { Age, Empty, ErrorNote, Loading, Table, bytes, filesHref, html, save, useEffect, useRef, useState } from "../lib.js";
 import { Command, shellWord } from "./command.js";
 import { listFolder, readFile } from "./volume-session.js";
 
@@ -12,12 +12,6 @@ const DOWNLOAD_BYTES_MAX = 256 << 20; // The browser holds the whole file before
 const INVISIBLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
 const escaped = (character) => `\\u{${character.codePointAt(0).toString(16)}}`;
 const visible = (name) => name.replace(INVISIBLE, escaped);
-
-/** The address of a folder or a file. The path is escaped as in JSON, since a URL can hold only valid Unicode. */
-export function filesHref(namespace, claim, parts = []) {
-  const query = parts.length ? `?${new URLSearchParams({ path: JSON.stringify(parts.join("/")).slice(1, -1) })}` : "";
-  return `#/volumes/${encodeURIComponent(namespace)}/${encodeURIComponent(claim)}${query}`;
-}
 
 function partsOf(query) {
   const text = query.get("path") ?? "";

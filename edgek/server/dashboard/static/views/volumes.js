@@ -1,9 +1,9 @@
 // Volumes: use against request, node, replicas and moves. #/volumes/NAMESPACE/CLAIM browses the files.
 import { useList, useLive, useMay } from "../api.js";
-import { Badge, Empty, ErrorNote, Loading, Meter, ObjectLink, age, bytes, html, quantity, useEffect, useState } from "../lib.js";
+import { Badge, Empty, ErrorNote, Loading, Meter, ObjectLink, age, bytes, filesHref, html, quantity, useEffect, useState } from "../lib.js";
 import { NamespacePicker, collection, useNamespace } from "../namespaces.js";
 import { Verdict } from "../verdicts.js";
-import { Files, filesHref } from "./volume-files.js";
+import { Files } from "./volume-files.js";
 
 const versions = (list) => list.items?.map((item) => item.metadata.resourceVersion).join();
 
