@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from attrs import evolve
 
+from edgek.api import indexset
 from edgek.api.answers.jobs import counts_of
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job, indexes_of
@@ -110,8 +111,8 @@ def _steps_after_failure(job: Job, snapshot: Snapshot) -> Steps:
         return (after_failure(job, Step("run:", delete, ", and apply it again"), snapshot),)
     give_up = Step("give it up with", delete, is_choice=True)
     if job.spec.is_indexed:  # `why` names a log for each cause.
-        return Step("run:", retry), give_up
-    return after_failure(job, Step("run:", retry), snapshot), give_up
+        return Step("run", retry), give_up
+    return after_failure(job, Step("run", retry), snapshot), give_up
 
 
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
@@ -198,8 +199,8 @@ def describe_settings(page: Page, spec: Document, titles: Mapping[str, str] = _S
 
 
 def _loop(job: Job, _snapshot: Snapshot, _now: float) -> ControlLoop:
-    wanted, status = job.spec.completions, job.status
-    desired = counted(1 if wanted is None else wanted, "completion")
+    status = job.status
+    desired = counted(indexes_of(job.spec).bit_count(), "completion")
     counts = f"{status.succeeded or 0} succeeded, {status.active or 0} active"
     failed = f", {status.failed} failed" if status.failed else ""
     return ControlLoop("suspended" if job.spec.suspend else desired, counts + failed, "its pods")
@@ -271,6 +272,8 @@ def _live_columns(snapshot: Snapshot) -> tuple[Column, ...]:
 
 def _completions(doc: Document, _: float) -> str:
     spec, succeeded = doc.get("spec") or {}, (doc.get("status") or {}).get("succeeded", 0)
+    if retry := spec.get("retry"):
+        return f"{succeeded}/{indexset.parse(retry['indexes']).bit_count()}"
     if "completions" in spec:
         return f"{succeeded}/{spec['completions']}"
     parallelism = spec.get("parallelism", 1)

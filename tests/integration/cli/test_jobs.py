@@ -147,7 +147,7 @@ async def test_a_sweep_ends_with_its_failed_indexes_and_the_retry(edgek):
     folder = results.job_folder(edgek.world.cache.snapshot.get(Job, "default", "fit"))
     said = await edgek("why", "job/fit")
     assert "3 indexes: 1 succeeded, 2 failed (1, 2)\n" in said
-    assert "Next: run: `edgek retry job/fit`" in said
+    assert "Next: run `edgek retry job/fit`" in said
     assert "Warning    job.batch/fit: failed" in await edgek("wait", "--settled", "--fail-fast")
     await edgek("wait", "--settled", "--fail-fast", "job/fit", code=3)
 

@@ -25,6 +25,10 @@ export function podState(pod) {
 /** The template of a workload's pods. Other objects have none. */
 export const podTemplate = ({ spec }) => (spec?.jobTemplate?.spec ?? spec)?.template;
 
+/** The number of indexes in a text such as "7,13,20-22". */
+const countIndexes = (text) => text.split(",").map((part) => part.split("-"))
+  .reduce((sum, [first, last = first]) => sum + (last - first + 1), 0);
+
 /** How far a workload is, in a few words. */
 export function progress(object) {
   const { kind, spec, status = {} } = object;
@@ -32,7 +36,7 @@ export function progress(object) {
   if (kind === "CronJob") return spec.schedule;
   if (kind === "Job") {
     const end = ["Failed", "Complete"].find((type) => condition(object, type)?.status === "True");
-    return end ?? `${status.succeeded ?? 0} of ${spec.completions ?? 1} done`;
+    return end ?? `${status.succeeded ?? 0} of ${spec.retry ? countIndexes(spec.retry.indexes) : spec.completions ?? 1} done`;
   }
   const wanted = (kind === "DaemonSet" ? status.desiredNumberScheduled : spec.replicas) ?? 0;
   const ready = status.numberReady ?? status.readyReplicas ?? 0;
