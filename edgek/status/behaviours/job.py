@@ -109,7 +109,7 @@ def _steps_after_failure(job: Job, snapshot: Snapshot) -> Steps:
     retry = failed_jobs.retry_command(job, snapshot)
     if not retry:
         return (after_failure(job, Step("run:", delete, ", and apply it again"), snapshot),)
-    give_up = Step("give it up with", delete, is_choice=True)
+    give_up = Step("run", delete, ", and apply it again if it should run", is_choice=True)
     if job.spec.is_indexed:  # `why` names a log for each cause.
         return Step("run", retry), give_up
     return after_failure(job, Step("run", retry), snapshot), give_up

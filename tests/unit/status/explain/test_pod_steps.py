@@ -80,7 +80,7 @@ def test_a_failed_job_does_not_advise_its_own_explanation(keeps_pod):
         cluster.serve()
     message = advice_of(cluster)
     assert "edgek why" not in str(message)
-    expected = f"edgek logs {pod.key.name}" if keeps_pod else "edgek delete job/export"
+    expected = f"edgek logs {pod.key.name}" if keeps_pod else "edgek retry job/export"
     assert message["command"] == expected
 
 
