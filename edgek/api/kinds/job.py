@@ -35,6 +35,7 @@ ORDER = "edgek.dev/order"  # annotation: orders the Jobs that were created in th
 NAME_LABELS = ("batch.kubernetes.io/job-name", "job-name")
 UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"  # a pod's label and annotation
+SLOT = "edgek.dev/completion"  # a pod's annotation: which completion it works on
 RULES_MAX = 20  # of a policy, as in Kubernetes
 _FOLDER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 _IMMUTABLE = (

@@ -8,6 +8,7 @@ from datetime import datetime
 from edgek.api import parsed_texts
 from edgek.api.container import Container, ResourceRequirements
 from edgek.api.kind import Kind
+from edgek.api.kinds.job import NAME_LABELS, SLOT
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import all_labels
 from edgek.api.machinery.rules import Findings, subdomain_problem
@@ -244,8 +245,33 @@ def _if_waiting(pod: Pod) -> Iterator[str]:
 
 def _owners_if_bound(pod: Pod) -> Iterator[str]:
     """Finds a workload's bound pods without going through those that wait."""
-    if pod.spec.node_name:
+    if pod.spec.node_name and not _is_counted(pod):
         yield from (ref.uid for ref in pod.metadata.owner_references)
+
+
+def _is_counted(pod: Pod) -> bool:
+    """Return whether this is a pod that has ended by itself, and that its Job only keeps."""
+    meta, status = pod.metadata, pod.status
+    if status.phase not in ("Succeeded", "Failed") or status.reason or meta.finalizers:
+        return False
+    ref = meta.controller_ref()
+    return ref is not None and ref.kind == "Job" and meta.labels.get(NAME_LABELS[0]) == ref.name
+
+
+def _job_if_uncounted(pod: Pod) -> Iterator[str]:
+    """Finds a Job's pods without going through the thousands that it only keeps. Files under ""
+    a pod that some Job has made, and that has no controller."""
+    ref = pod.metadata.controller_ref()
+    if ref is None:
+        if SLOT in pod.metadata.annotations:
+            yield ""
+    elif ref.kind == "Job" and not _is_counted(pod):
+        yield ref.uid
+
+
+def _node_unless_ended(pod: Pod) -> Iterator[str]:
+    if pod.spec.node_name and pod.status.phase not in ("Succeeded", "Failed"):
+        yield pod.spec.node_name
 
 
 def _claim_for_results(pod: Pod) -> Iterator[str]:
@@ -268,6 +294,8 @@ KIND = Kind(
         "address": lambda pod: filter(None, (pod.status.pod_ip,)),
         "claim": lambda pod: (f"{pod.metadata.namespace}/{name}" for name in pod.claim_names()),
         "waiting": _if_waiting,
+        "uncounted": _job_if_uncounted,
+        "nodeUnlessEnded": _node_unless_ended,
         "boundOwner": _owners_if_bound,
         "results": _claim_for_results,
         "pendingWithAffinity": _pending_with_affinity,

@@ -35,12 +35,13 @@ from attrs import evolve
 from edgek.api import indexset
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.job import UID_LABELS, Job, JobSpec, JobStatus, indexes_of
+from edgek.api.kinds.job import COMPLETION_INDEX, SLOT, UID_LABELS, Job, JobSpec, JobStatus, indexes_of
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, ObjectKey, get_condition, set_condition
+from edgek.api.meta import Condition, LabelSelector, ObjectKey, get_condition, set_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.replicated import REPLICAS_MAX
 from edgek.api.results import is_copying
+from edgek.api.selectors import matches
 from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.ownership import root
@@ -106,6 +107,13 @@ def pods_of(job: Job, snapshot: Snapshot) -> list[Pod]:
     return _controlled(job, snapshot.owned(Pod, job.metadata.uid or ""))
 
 
+def _uncounted(job: Job, snapshot: Snapshot) -> Sequence[Pod]:
+    """Return the pods that a reconcile must look at, however many others have ended."""
+    if job.spec.manual_selector:  # Only a generated one is known to the index.
+        return pods_of(job, snapshot)
+    return snapshot.indexed(Pod, "uncounted", job.metadata.uid or "")
+
+
 def _controlled(job: Job, pods: Sequence[Pod]) -> list[Pod]:
     owned = ((pod, pod.metadata.controller_ref()) for pod in pods)
     return [pod for pod, ref in owned if ref is not None and ref.uid == (job.metadata.uid or "")]
@@ -165,7 +173,7 @@ class _Pass:
     def __init__(self, job: Job, snapshot: Snapshot, me: str, now: float) -> None:
         self.job, self.spec, self.snapshot, self.me, self.now = job, job.spec, snapshot, me, now
         self.record = JobRecord.of(job)
-        self.pods = pods_of(job, snapshot)
+        self.pods = _uncounted(job, snapshot)
         self.active = [pod for pod in self.pods if jobpods.is_working(pod)]
         self.stopping = [
             p for p in self.pods if podstate.is_deleting(p) and not jobpods.has_stopped(p)
@@ -417,7 +425,9 @@ class _Pass:
         if self.spec.backoff_limit_per_index is None:
             left_s = retry_in_s(self.record, self.now)
         elif failures := self.record.failures.get(slot, 0):
-            own = (pod for pod in self.pods if slot_of(pod) == slot and not self._is_excused(pod))
+            index = LabelSelector(match_labels={COMPLETION_INDEX: str(slot)})
+            found = _controlled(self.job, self.snapshot.list(Pod, self.job.key.namespace, index))
+            own = filterfalse(self._is_excused, found)
             ends = map(podstate.ended_at, own)
             left_s = _backoff_left_s(failures, max(ends, default=self.record.backoff.at), self.now)
         else:
@@ -528,8 +538,10 @@ def _backoff_left_s(failures: int, since: float, now: float) -> float:
 
 def _orphans(job: Job, snapshot: Snapshot) -> list[Pod]:
     selector = job.selector()
-    selected = snapshot.list(Pod, job.key.namespace, selector) if selector else ()
-    return [pod for pod in selected if pod.metadata.controller_ref() is None]
+    if selector is None:
+        return []
+    near = (p for p in snapshot.indexed(Pod, "uncounted", "") if p.key.namespace == job.key.namespace)
+    return [pod for pod in near if matches(selector, pod.metadata.labels)]
 
 
 def _may_adopt(job: Job, pod: Pod) -> bool:
@@ -539,7 +551,7 @@ def _may_adopt(job: Job, pod: Pod) -> bool:
     if meta.deletion_timestamp or job.metadata.deletion_timestamp:
         return False
     is_own = job.spec.manual_selector or meta.labels.get(UID_LABELS[0]) == job.metadata.uid
-    return is_own and jobpods.SLOT in meta.annotations and JobRecord.of(job).verdict is None
+    return is_own and SLOT in meta.annotations and JobRecord.of(job).verdict is None
 
 
 def _adopters(pod: Pod, snapshot: Snapshot) -> list[ObjectKey]:
@@ -570,7 +582,7 @@ def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     ref = pod.metadata.controller_ref()
     if ref is not None and ref.kind == Job.KIND:
         yield ObjectKey(Job.KIND, pod.key.namespace, ref.name)
-    elif ref is None and jobpods.SLOT in pod.metadata.annotations:
+    elif ref is None and SLOT in pod.metadata.annotations:
         yield from _adopters(pod, snapshot)
     if jobpods.is_tracked(pod) and _is_abandoned(pod, snapshot):
         yield pod.key

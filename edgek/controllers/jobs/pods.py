@@ -13,7 +13,7 @@ from edgek.api import arguments, results
 from edgek.api.container import Container, EnvVar
 from edgek.api.indexset import INDEXES_MAX
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.job import COMPLETION_INDEX, UID_LABELS, Job, PodFailurePolicyRule
+from edgek.api.kinds.job import COMPLETION_INDEX, SLOT, UID_LABELS, Job, PodFailurePolicyRule
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateTerminated, Pod, PodStatus
 from edgek.api.podspec.pinning import pinned
@@ -26,7 +26,6 @@ from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
 from edgek.controllers.runtime.writes import controller_of, edit, number_in, with_finalizer
 from edgek.host.mounts.variables.expansion import literal
 
-SLOT = "edgek.dev/completion"  # annotation: which completion the pod works on
 FAILURES = "batch.kubernetes.io/job-index-failure-count"  # earlier failures in its slot
 INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
 _SUFFIX_CHARS = 6  # a dash and a hash

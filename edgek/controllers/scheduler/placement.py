@@ -159,7 +159,7 @@ def namespaces_of(snapshot: Snapshot) -> Namespaces:
 
 def room_of(node: Node, snapshot: Snapshot, without: Pod | None = None) -> NodeUsage:
     uid = without.metadata.uid if without is not None else None
-    bound = snapshot.on_node(node.metadata.name)
+    bound = snapshot.indexed(Pod, "nodeUnlessEnded", node.metadata.name)
     return room(node, (p for p in bound if uid is None or p.metadata.uid != uid))
 
 
