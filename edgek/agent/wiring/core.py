@@ -10,7 +10,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import DEVICES_ATTACHED
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import DEVICES_ACCESSIBLE, Pod
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot, unended_on
 from edgek.controllers.claims import ephemeral
 from edgek.controllers.ipam import member
 from edgek.controllers.lifecycle import podgc
@@ -68,7 +68,7 @@ def _device_moves(node: str) -> Controller:
     def keys(changed: Pod | Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
         """A pod that ends elsewhere may free a device."""
         ended = not isinstance(changed, Pod) or not podstate.is_active(changed)
-        pods = (changed,) if isinstance(changed, Pod) and not ended else snapshot.on_node(node)
+        pods = (changed,) if isinstance(changed, Pod) and not ended else unended_on(snapshot, node)
         return (pod.key for pod in pods if lack(pod))
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:

@@ -95,3 +95,8 @@ def workload_of(obj: Object, snapshot: Snapshot, *, by_name: bool = False) -> Wo
     if isinstance(owner, Workload) and (by_name or owner.metadata.uid == ref.uid):
         return owner
     return None
+
+
+def unended_on(snapshot: Snapshot, node_name: str) -> tuple[Pod, ...]:
+    """Return the node's pods without those that have ended, of which a Job may keep thousands."""
+    return snapshot.indexed(Pod, "nodeUnlessEnded", node_name)

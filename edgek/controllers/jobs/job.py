@@ -35,7 +35,15 @@ from attrs import evolve
 from edgek.api import indexset
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.job import COMPLETION_INDEX, SLOT, UID_LABELS, Job, JobSpec, JobStatus, indexes_of
+from edgek.api.kinds.job import (
+    COMPLETION_INDEX,
+    SLOT,
+    UID_LABELS,
+    Job,
+    JobSpec,
+    JobStatus,
+    indexes_of,
+)
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, LabelSelector, ObjectKey, get_condition, set_condition
 from edgek.api.pod import Pod
@@ -540,7 +548,9 @@ def _orphans(job: Job, snapshot: Snapshot) -> list[Pod]:
     selector = job.selector()
     if selector is None:
         return []
-    near = (p for p in snapshot.indexed(Pod, "uncounted", "") if p.key.namespace == job.key.namespace)
+    near = (
+        p for p in snapshot.indexed(Pod, "uncounted", "") if p.key.namespace == job.key.namespace
+    )
     return [pod for pod in near if matches(selector, pod.metadata.labels)]
 
 

@@ -8,7 +8,7 @@ from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot, unended_on
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.scheduler.architectures import built_for, cannot_pull, mixed
@@ -19,7 +19,7 @@ from edgek.controllers.scheduling.images import architecture, suits
 def make(node: str) -> Controller:
     def keys(changed: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
         is_live = isinstance(changed, Pod) and podstate.is_active(changed)
-        pods = (changed,) if isinstance(changed, Pod) and is_live else snapshot.on_node(node)
+        pods = (changed,) if isinstance(changed, Pod) and is_live else unended_on(snapshot, node)
         return (pod.key for pod in pods if pod.spec.node_name == node and cannot_pull(pod))
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, _: float) -> Result:

@@ -20,7 +20,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.api.workload import REPLACES
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot, unended_on
 from edgek.controllers.scheduling.images import architecture, has_pulled, suits
 
 WAIT_S = 20.0
@@ -56,7 +56,8 @@ def wait_s(pod: Pod, snapshot: Snapshot, now: float) -> float:
 
 def questions(snapshot: Snapshot, node: str) -> dict[str, Pod]:
     """The images that the node should ask about, each with a pod whose pull Secrets apply."""
-    found = {i: p for p in snapshot.on_node(node) if cannot_pull(p) for i in _doubtful(p, snapshot)}
+    failing = filter(cannot_pull, unended_on(snapshot, node))
+    found = {i: p for p in failing for i in _doubtful(p, snapshot)}
     for pod in filter(snapshot.owns, filter(podstate.is_active, snapshot.on_node(""))):
         is_new = get_condition(pod.status.conditions, "PodScheduled") is None
         for image in _doubtful(pod, snapshot):

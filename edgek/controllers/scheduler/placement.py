@@ -24,7 +24,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.policies import PodDisruptionBudget
 from edgek.cluster.cache import part_time
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot, unended_on
 from edgek.cluster.store.api import PutStatus, Write
 from edgek.controllers.claims.planner import NO_CLAIMS, VolumeChoice, VolumeFit, VolumePlanner
 from edgek.controllers.disruption import may_evict
@@ -159,7 +159,7 @@ def namespaces_of(snapshot: Snapshot) -> Namespaces:
 
 def room_of(node: Node, snapshot: Snapshot, without: Pod | None = None) -> NodeUsage:
     uid = without.metadata.uid if without is not None else None
-    bound = snapshot.indexed(Pod, "nodeUnlessEnded", node.metadata.name)
+    bound = unended_on(snapshot, node.metadata.name)
     return room(node, (p for p in bound if uid is None or p.metadata.uid != uid))
 
 

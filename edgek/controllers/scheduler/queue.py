@@ -29,7 +29,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.records import records_in
 from edgek.api.workload import Workload
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot, unended_on
 from edgek.controllers.admission import chain
 from edgek.controllers.partition import home
 from edgek.controllers.scheduler.placement import place, room_of
@@ -129,7 +129,7 @@ class Queue:
     @cached_property
     def _without_jobs(self) -> list[NodeUsage]:
         return [
-            room(node, (p for p in self._snapshot.on_node(node.key.name) if not is_of_job(p)))
+            room(node, (p for p in unended_on(self._snapshot, node.key.name) if not is_of_job(p)))
             for node in self._snapshot.list(Node)
         ]
 

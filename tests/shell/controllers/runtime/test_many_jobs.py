@@ -1,14 +1,17 @@
-"""The scheduler's work for a long queue of Jobs, counted on a virtual clock."""
+"""The controllers' work for a long queue of Jobs and for many indexes, counted on a virtual clock."""
 
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache.cache import Cache
-from edgek.cluster.store.api import Apply
+from edgek.cluster.cache.index import Index
+from edgek.cluster.cache.snapshot import unended_on
+from edgek.cluster.store.api import Apply, PutStatus
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.scheduler import waiting
 from edgek.controllers.scheduler.priority import refusal_of
@@ -25,9 +28,9 @@ def now():
     return 1_800_000_000 + trio.current_time()
 
 
-def job(name):
+def job(name, **more):
     container = {"name": "c", "image": "a", "resources": {"requests": {"cpu": "4"}}}
-    spec = {"template": {"spec": {"restartPolicy": "Never", "containers": [container]}}}
+    spec = {"template": {"spec": {"restartPolicy": "Never", "containers": [container]}}, **more}
     meta = {"name": name, "namespace": "default"}
     doc = {"apiVersion": "batch/v1", "kind": "Job", "metadata": meta, "spec": spec}
     return Apply(ObjectKey("Job", "default", name), admit(doc, create=True))
@@ -60,3 +63,36 @@ async def pods_ranked(count, monkeypatch):
 async def test_ten_times_the_jobs_cost_about_ten_times_the_work(monkeypatch, autojump_clock):
     few, many = [await pods_ranked(count, monkeypatch) for count in (30, 300)]
     assert many <= 15 * few
+
+
+async def objects_read(count, phase, monkeypatch):
+    """Return how many objects all controllers get from the cache while this many indexes end."""
+    read, objects = [], Index._objects
+    store, cache = MemoryStore(clock=now), Cache()
+    every = controllers(config(), facts(), HealthRegistry())
+    lines = [f"--seed {number}" for number in range(count)]
+
+    def counted(*args):
+        found = objects(*args)
+        read.append(len(found))
+        return found
+
+    with monkeypatch.context() as patch:
+        async with trio.open_nursery() as nursery:
+            await store.commit([node("n1")])
+            await nursery.start(cache.run, store)
+            await nursery.start(runtime.run, every, cache, store, now)
+            await store.commit([job("fit", each=lines, parallelism=2, backoffLimitPerIndex=0)])
+            patch.setattr(Index, "_objects", counted)
+            for _ in range(count):
+                await trio.sleep(2)
+                (pod,) = unended_on(cache.snapshot, "n1")
+                await store.commit([PutStatus(pod.key, {"phase": phase})])
+            nursery.cancel_scope.cancel()
+    return sum(read)
+
+
+@pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
+async def test_ten_times_the_indexes_cost_ten_times_the_work(phase, monkeypatch, autojump_clock):
+    few, many = [await objects_read(count, phase, monkeypatch) for count in (20, 200)]
+    assert many <= 11 * few
