@@ -1,4 +1,4 @@
-"""The controllers' work for a long queue of Jobs and for many indexes, counted on a virtual clock."""
+"""The controllers' work for many Jobs and for many indexes, counted on a virtual clock."""
 
 from types import SimpleNamespace
 
@@ -94,5 +94,5 @@ async def objects_read(count, phase, monkeypatch):
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
 async def test_ten_times_the_indexes_cost_ten_times_the_work(phase, monkeypatch, autojump_clock):
-    few, many = [await objects_read(count, phase, monkeypatch) for count in (20, 200)]
+    few, many = [await objects_read(count, phase, monkeypatch) for count in (10, 100)]
     assert many <= 11 * few

@@ -47,6 +47,17 @@ def paths(doc, old=None):
             job_doc(**INDEXED, successPolicy={"rules": [{"succeededIndexes": "1-3"}]}),
             "spec.successPolicy.rules[0].succeededIndexes",
         ),
+        (job_doc(each=["a", "it's"]), "spec.each[1]"),
+        (job_doc(each=["a\nb"]), "spec.each[0]"),
+        (job_doc(each=["a"] * 10_001), "spec.each"),
+        (job_doc(each=["a" * 16_000] * 66), "spec.each"),
+        (job_doc(each=["a"], completions=2), "spec.completions"),
+        (job_doc(each=["a"], completionMode="NonIndexed"), "spec.each"),
+        (job_doc(**INDEXED, retry={"of": "a", "indexes": "3"}), "spec.retry.indexes"),
+        (job_doc(retry={"of": "a", "indexes": "0", "folder": "../a"}), "spec.retry.folder"),
+        (job_doc(retry={"of": "a", "indexes": "0", "folder": "a/b"}), "spec.retry.folder"),
+        (job_doc(**INDEXED | {"completions": 10_001}, backoffLimitPerIndex=1), "spec.completions"),
+        (cron_doc(job={"retry": {"of": "a", "indexes": "0"}}), "spec.jobTemplate.spec.retry"),
         (cron_doc(name="a" * 53), "metadata.name"),
         (cron_doc("0 0 31 2 *"), "spec.schedule"),
         (cron_doc(timeZone="Berlin"), "spec.timeZone"),
@@ -73,3 +84,9 @@ def test_what_may_change():
     assert paths(moved, old) == []
     started = {**old, "status": {"startTime": "2027-01-01T00:00:00Z"}}
     assert paths(moved, started) == ["spec.template"]
+
+
+def test_the_arguments_and_the_indexes_of_a_retry_never_change():
+    old = admit(job_doc(each=["a", "b"], retry={"of": "a", "indexes": "0"}), create=True)
+    new = job_doc(each=["a", "c"], retry={"of": "a", "indexes": "1"})
+    assert paths(new, old) == ["spec.each", "spec.retry"]
