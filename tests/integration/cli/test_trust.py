@@ -1,5 +1,6 @@
 """Projects whose files pods can write, against a real API server. The tests act for the pod."""
 
+import json
 import os
 import pty
 
@@ -10,6 +11,7 @@ from tests.integration.cli.writable_projects import InProcessCommands, app, site
 from tests.support.clients import needs, on_path  # noqa: F401
 from tests.support.objects.mounting import mounting_pod
 from tests.support.server.command import edgek as edgek
+from tests.support.server.rolekit import workload
 
 __all__ = ["site"]
 
@@ -27,6 +29,16 @@ async def test_no_verb_runs_python_that_was_not_named(site, reason):
         said = await site.refuses(verb)
         assert not (site.folder / "x.py.ran").exists()
         assert "x.py is not run" in said
+
+
+@pytest.mark.parametrize("path", ["../root.env", "link"])
+async def test_a_manifest_that_a_pod_can_write_uploads_nothing_from_outside(site, path):
+    await site.runs()
+    job = workload("Job", namespace="default", volumes=[{"name": "in", "inputs": {"path": path}}])
+    site.write({"job.yaml": json.dumps(job)})
+    (site.folder / "link").symlink_to("../root.env")
+    done = await site.invoke("apply", "-f", f"{site.folder}/job.yaml", "--trust-files")
+    assert f"{path} lies outside the folder of this file" in str(done.exception)
 
 
 async def test_a_named_program_runs_without_the_modules_beside_it(site):
