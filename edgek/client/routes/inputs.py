@@ -14,7 +14,7 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client, failure_in
 
 PATH = "/apis/edgek.dev/v1/inputs"
-MESSAGE_BYTES = 512 << 10
+MESSAGE_BYTES = 60 << 10  # Both ends copy each message often, which costs more for larger ones.
 SILENCE_S = 20.0  # before a ping, and then again before the connection counts as broken
 _ERROR_FRAME = b'{"do": "error"'
 
@@ -51,13 +51,18 @@ class UploadStream(io.RawIOBase):
         return count
 
     def write(self, data: Buffer) -> int:
-        """Send the start of the data, and return its length. Also raises Refused."""
-        part = memoryview(data)[:MESSAGE_BYTES]
+        """Also raises Refused."""
+        whole = memoryview(data)
+        for start in range(0, len(whole), MESSAGE_BYTES):
+            self._send(whole[start : start + MESSAGE_BYTES])
+        return len(whole)
+
+    def _send(self, part: memoryview) -> None:
         self._socket.post(bytes([STDIN]) + part)
         self.sent_bytes += len(part)
         while _ERROR_FRAME not in self._received:
             if not (self._socket.has_unsent or select.select([self._socket.raw], [], [], 0)[0]):
-                return len(part)
+                return
             self._exchange()
         raise Refused
 
