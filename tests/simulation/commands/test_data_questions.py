@@ -38,7 +38,7 @@ NO_QUESTION = {
     "It takes the present data along, and keeps what it leaves.": """
         drain, project move, volume move""",
     "It names the only copy that it may take.": "rollout undo, volume adopt, volume import",
-    "It only adds results.": "create job",
+    "It only adds results.": "create job, retry",
 }
 # The commands that ask a terminal whether to go on. Those of a dead host are typed once n1 is off.
 NEED_CONSENT = {
