@@ -36,7 +36,7 @@ _SELECTABLE: Mapping[tuple[str, str], tuple[tuple[str, ...], str]] = {
     ("Job", "status.successful"): (("status.succeeded",), "0"),
     ("Pod", "spec.host"): (("spec.nodeName",), ""),
     ("Pod", "spec.serviceAccountName"): (("spec.serviceAccountName",), "default"),
-    ("Pod", "status.nominatedNodeName"): ((), ""),
+    ("Pod", "status.nominatedNodeName"): (("status.nominatedNodeName",), ""),
     ("Pod", "status.phase"): (("status.phase",), "Pending"),
     ("Pod", "status.podIPs"): ((), ""),
     ("Namespace", "status.phase"): (("status.phase",), "Active"),

@@ -131,6 +131,7 @@ class PodStatus:
     conditions: tuple[Condition, ...] = ()
     message: str | None = None
     reason: str | None = None
+    nominated_node_name: str | None = None  # the host that is kept for it while it waits its turn
     host_ip: str | None = wire("hostIP")
     host_ips: tuple[HostIP, ...] = merged("ip", wire="hostIPs")
     pod_ip: str | None = wire("podIP")
@@ -143,7 +144,7 @@ class PodStatus:
 
     UNSUPPORTED = {
         "allocatedResources extendedResourceClaimStatus nodeAllocatableResourceClaimStatuses "
-        "nominatedNodeName observedGeneration resize resourceClaimStatuses resources "
+        "observedGeneration resize resourceClaimStatuses resources "
         "volumeHealth": "edgek does not report it",
     }
 

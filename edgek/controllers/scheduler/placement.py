@@ -193,9 +193,9 @@ class Placer:
         evictable = self._allowed if may_preempt(pod, self._snapshot) else _none
         return self._placed(pod, evictable, kept)
 
-    def reserve(self, pod: Pod) -> bool:
+    def reserve(self, pod: Pod, kept: Collection[str] = ()) -> bool:
         """Reserve room, without preemption, for a pod outside this batch. False if it has none."""
-        return self._count(pod, self._placed(pod, _none))
+        return self._count(pod, self._placed(pod, _none, kept))
 
     def has_repelling_pods(self) -> bool:
         return any(here.repelling for here in self._rooms.values())

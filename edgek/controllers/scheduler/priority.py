@@ -1,5 +1,7 @@
 """The order of waiting pods: by priority, then other pods before those of Jobs, then by age.
 
+The queue puts each namespace's use before the age (`fairness.py`).
+
 Kubernetes copies the value of a PriorityClass into the pod at creation. Here it is looked up on
 demand, so that a node can accept a pod before it has received the class.
 """
@@ -18,6 +20,7 @@ from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import number_in
+from edgek.controllers.scheduling.demand import demand
 
 Rank = tuple[int, bool, float, int, ObjectKey, int, str]  # The lowest goes first.
 
@@ -90,6 +93,26 @@ def with_priority(its_rank: Rank, priority: int) -> Rank:
 
 def priority_in(its_rank: Rank) -> int:
     return -its_rank[0]
+
+
+def takes_turns(its_rank: Rank) -> bool:
+    """Return whether the pod waits in the queue, behind the other pods of its priority."""
+    return its_rank[1]
+
+
+def in_queue(its_rank: Rank) -> Rank:
+    return its_rank[0], True, *its_rank[2:]
+
+
+def takes_room(pod: Pod) -> bool:
+    return any(demand(pod).values())
+
+
+def runs_to_end(pod: Pod) -> bool:
+    """Return whether it is a Job's pod, or a bare one that takes room and ends like one."""
+    if pod.metadata.controller_ref() is not None:
+        return is_of_job(pod)
+    return pod.spec.restart_policy in (NEVER, "OnFailure") and takes_room(pod)
 
 
 def is_of_job(pod: Pod) -> bool:

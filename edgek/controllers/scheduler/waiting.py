@@ -12,6 +12,8 @@ from hashlib import blake2b
 
 import orjson
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import COMPLETION_INDEX, NAME_LABELS, UID_LABELS, Job
@@ -24,11 +26,13 @@ from edgek.controllers.scheduler.priority import (
     Rank,
     Refusal,
     can_be_bound,
+    in_queue,
     is_of_job,
     is_queued,
     priorities,
     priority_in,
     rank,
+    runs_to_end,
 )
 from edgek.util.tasks.sliced import Sliced
 
@@ -46,6 +50,8 @@ class Waiting:
         self.is_active = podstate.is_active(pod)
         self.is_fresh = get_condition(pod.status.conditions, SCHEDULED) is None
         self.is_of_job = is_of_job(pod)
+        self.runs_to_end = runs_to_end(pod)
+        self.nominated = pod.status.nominated_node_name or ""
         self.is_queued = is_queued(pod)
         self.has_claims = bool(pod.claim_names())
         self.refusal = Refusal.of(pod)
@@ -109,11 +115,25 @@ class WaitingPods:
         unbound = (snapshot.memo(Waiting, pod) for pod in snapshot.indexed(Pod, "waiting", ""))
         self.by_name = [each for each in unbound if each.is_active]
 
+    @cached_property
+    def is_fair(self) -> bool:
+        """Whether namespaces and bare pods take turns.
+
+        A member of the previous release goes by age alone. If the others did not, two home nodes
+        would each leave the free room to the other's pod for ever."""
+        return not levels.lacking(8, self._snapshot.list(Member))
+
+    def takes_turns(self, waiting: Waiting) -> bool:
+        return waiting.is_of_job or (waiting.runs_to_end and self.is_fair)
+
     def in_order(self, chosen: list[Waiting] | None = None) -> Iterator[tuple[Rank, Waiting]]:
         """Yield all of them, or the chosen ones, each with its rank."""
         snapshot, priority = self._snapshot, priorities(self._snapshot)
         pods = self.by_name if chosen is None else chosen
         ranks = [each.rank(priority(each.pod), snapshot) for each in pods]
+        for position, each in enumerate(pods):
+            if not each.is_of_job and self.takes_turns(each):
+                ranks[position] = in_queue(ranks[position])
         for position in sorted(range(len(ranks)), key=ranks.__getitem__):
             yield ranks[position], pods[position]
 
