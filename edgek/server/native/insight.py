@@ -15,7 +15,7 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import Kind
@@ -28,6 +28,7 @@ from edgek.cluster.cache.history import Finding
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.findings import evidence
+from edgek.controllers.scheduler.priority import runs_to_end
 from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
@@ -229,8 +230,8 @@ def _host_status(context: Context) -> Document:
 async def why(
     context: Context, kind: Kind, key: ObjectKey, at: Moment | None = None
 ) -> dict[str, Any]:
-    """{"kind", "namespace", "name", "settled", "causes", "lines"}, and a Job's "progress".
-    Raises NotFound."""
+    """{"kind", "namespace", "name", "settled", "causes", "lines"}, a Job's "progress", and as
+    "queue" the line that says who is ahead of it. Raises NotFound."""
     snapshot, now = at or moment(context)
     obj = snapshot.find(key)
     if obj is None:
@@ -244,13 +245,27 @@ async def why(
             causes.append(_with_message(context, cause))
             await turn.rest()
     lines = list(explain(obj, snapshot, now))
-    answer = {**named, "settled": entry, "causes": causes, "lines": lines}
+    queue = _in_queue(context, obj, snapshot)
+    lines[1:1] = queue.values()
+    answer = {**named, "settled": entry, "causes": causes, "lines": lines, **queue}
     if isinstance(obj, Job):
         from edgek.status.reports import job_progress  # An idle agent does not need its memory.
 
         await turn.rest()
         answer["progress"] = job_progress.of(obj, snapshot)
     return answer
+
+
+def _in_queue(context: Context, obj: Object, snapshot: Snapshot) -> dict[str, str]:
+    """Return {"queue": a line that says who is ahead}, if any is."""
+    owner = obj.metadata.controller_ref() if isinstance(obj, Pod) else None
+    waits = isinstance(obj, Pod) and not obj.spec.node_name and runs_to_end(obj)
+    if not waits and not isinstance(obj, Job):
+        return {}
+    from edgek.status.explain.ahead import ahead_of  # Only a cluster with Jobs loads it.
+
+    ahead = ahead_of(owner.uid if owner else obj.metadata.uid or "", snapshot, context.may)
+    return {"queue": f"ahead in the queue: {ahead}"} if ahead else {}
 
 
 async def host_path_warnings(context: Context, request: Request, key: ObjectKey) -> list[str]:

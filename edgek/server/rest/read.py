@@ -131,7 +131,7 @@ async def _with_readings(
 def columns_of(context: Context, kind: Kind) -> tuple[tables.Column, ...]:
     behaviour = behaviour_of(kind)
     live = behaviour.live_columns
-    return live(context.cache.snapshot) if live else behaviour.columns
+    return live(context.cache.snapshot, context.may) if live else behaviour.columns
 
 
 async def _columns_for_list(context: Context, kind: Kind) -> tuple[tables.Column, ...]:
@@ -142,7 +142,7 @@ async def _columns_for_list(context: Context, kind: Kind) -> tuple[tables.Column
     view = moment(context).view
     for first in view.list(kind.cls)[:1]:
         await in_turns(preparing(first, view))
-    return behaviour.live_columns(view)
+    return behaviour.live_columns(view, context.may)
 
 
 async def as_text(context: Context, kind: Kind, docs: list[Document], query: Query) -> Reply:

@@ -19,6 +19,7 @@ from edgek.status.printers.tables import Column
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
+    from edgek.status.explain.ahead import May
     from edgek.status.explain.loops import DescribeLoop
 
 UPGRADE = Step("upgrade edgek there")  # on the hosts of `older_hosts`
@@ -28,8 +29,9 @@ UPGRADE = Step("upgrade edgek there")  # on the hosts of `older_hosts`
 class Behaviour:
     kind: type[Object]
     columns: tuple[Column, ...]  # for `get`
-    # The same columns for a server, if some of their cells depend on other objects.
-    live_columns: Callable[[Snapshot], tuple[Column, ...]] | None = None
+    # The same columns for a server, if some of their cells depend on other objects or on
+    # what the reader may see.
+    live_columns: Callable[[Snapshot, May], tuple[Column, ...]] | None = None
     settled: Judge | None = None  # for `status` and `wait`; None if it is always settled
     why: Explain | None = None  # for `why`
     loop: DescribeLoop | None = None  # for `loops`; a Workload has a default

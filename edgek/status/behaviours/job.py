@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from attrs import evolve
 
@@ -10,6 +10,7 @@ from edgek.api import indexset
 from edgek.api.answers.jobs import counts_of
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job, indexes_of
+from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.remedies.advice import command
 from edgek.api.remedies.steps import Step, Steps
@@ -258,8 +259,9 @@ def _awaited_hosts(uid: str, snapshot: Snapshot, now: float) -> str:
     return f"Waiting:{','.join(hosts)}" if hosts and all(awaited) else ""
 
 
-def _live_columns(snapshot: Snapshot) -> tuple[Column, ...]:
+def _live_columns(snapshot: Snapshot, may: Callable[[str, ObjectKey], bool]) -> tuple[Column, ...]:
     from edgek.status.explain import queued
+    from edgek.status.explain.ahead import ahead_of
 
     def state(doc: Document, now: float) -> str:
         own, uid = _state(doc, now), doc["metadata"].get("uid", "")
@@ -267,7 +269,11 @@ def _live_columns(snapshot: Snapshot) -> tuple[Column, ...]:
             return own
         return _awaited_hosts(uid, snapshot, now) or queued.state_of(uid, snapshot) or own
 
-    return tuple(evolve(c, cell=state) if c.cell is _state else c for c in JOB.columns)
+    def ahead(doc: Document, _: float) -> str:
+        return ahead_of(doc["metadata"].get("uid", ""), snapshot, may) or "<none>"
+
+    columns = (evolve(c, cell=state) if c.cell is _state else c for c in JOB.columns)
+    return (*columns, Column("Ahead", ahead, priority=1))
 
 
 def _completions(doc: Document, _: float) -> str:

@@ -43,7 +43,7 @@ from edgek.controllers.claims.folders import is_removed
 from edgek.controllers.findings import CRASHES, NOT_A_CRASH, top_workload, unready_since
 from edgek.controllers.policies import away_message, cut_off_message
 from edgek.controllers.scheduler.needs import lacking
-from edgek.controllers.scheduler.priority import SCHEDULED, is_of_job
+from edgek.controllers.scheduler.priority import SCHEDULED, runs_to_end
 from edgek.controllers.settled import (
     PATIENCE_S,
     SETTLED,
@@ -373,7 +373,7 @@ def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     group = group_of(top_workload(pod, snapshot))
     if group and group.phase in (SWITCHING, REVERTING):  # Its predecessor may still have its ports.
         return Verdict(SETTLING, "its group is being updated")
-    if is_of_job(pod) or (condition is not None and snapshot.has(Job)):
+    if runs_to_end(pod) or (condition is not None and snapshot.has(Job)):
         from edgek.status.explain import queued
 
         if waits := queued.verdict(pod, snapshot, now):

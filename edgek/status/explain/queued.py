@@ -11,8 +11,8 @@ from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition import home
-from edgek.controllers.scheduler.priority import SCHEDULED, is_of_job, refusal_of
-from edgek.controllers.scheduler.queue import Queue, Turn, takes_room
+from edgek.controllers.scheduler.priority import SCHEDULED, is_of_job, refusal_of, takes_room
+from edgek.controllers.scheduler.queue import Queue, Turn
 from edgek.controllers.settled import PATIENCE_S, QUEUE, SETTLING, UNSETTLED, Verdict, named
 from edgek.util.classes import frozen
 from edgek.util.humanize import counted
@@ -40,9 +40,10 @@ class _Progresses:
     def of(self, turn: Turn) -> Progress:
         key, snapshot = (turn.hosts, turn.takes_room), self._snapshot
         if key not in self._known:
-            there = (p for host in turn.hosts for p in snapshot.on_node(host) if is_of_job(p))
+            queue = snapshot.derived(Queue)
+            there = (p for host in turn.hosts for p in snapshot.on_node(host) if queue.will_end(p))
             pods = [pod for pod in there if not turn.takes_room or takes_room(pod)]
-            turns = snapshot.derived(Queue).turns.values()
+            turns = queue.turns.values()
             began = min(podstate.created_at(t.pod) for t in turns if t.hosts == turn.hosts)
             ends = [_has_deadline(pod, snapshot) for pod in pods if not podstate.is_terminal(pod)]
             moved_at = max([began, *map(_moved_at, pods)])
@@ -75,7 +76,7 @@ def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     if not turn.hosts or not (turn.is_behind or refusal_of(pod)):
         return None
     progress, where = snapshot.derived(_Progresses).of(turn), named("node", sorted(turn.hosts))
-    if not is_of_job(pod):
+    if not turn.takes_turns:
         return _of_service(where, waited_s) if progress.is_busy else None
     jobs = counted(len(queue.places), "Job")
     left_s = None if progress.must_end else progress.moved_at + STILL_S - now
@@ -110,11 +111,12 @@ def reservations(uid: str, snapshot: Snapshot) -> Iterator[str]:
     own = min(waiting, key=lambda turn: turn.rank, default=None)
     if own is None or not own.takes_room:
         return
-    for turn in (turn for turn in turns.values() if turn.rank <= own.rank):
-        if hosts := sorted(turn.reserves & own.hosts):
+    for turn in turns.values():
+        kept = turn.reserves if turn.rank <= own.rank else own.barred & {turn.nominated}
+        if hosts := sorted(kept & own.hosts):
             holder = (workload_of(turn.pod, snapshot) if is_of_job(turn.pod) else None) or turn.pod
             who = "it" if turn is own else holder.key.title_in(own.pod.key.namespace)
-            yield f"{who} has reserved {named('node', hosts)}, where no later Job starts"
+            yield f"{who} has reserved {named('node', hosts)}, where no other Job starts"
 
 
 def state_of(uid: str, snapshot: Snapshot) -> str:

@@ -4,7 +4,8 @@ In a storm, `ledger.py` checks that none is decided twice, and `rest.py` that al
 A round in fair weather checks more:
 
     order        a Job passes only earlier ones that are larger
-    reserved     and not on the host where the first of them lacks least
+    reserved     and not on the host where the first of them lacks least, or did when it was
+                 nominated
     starved      all finish in time, and no Job starts while a Deployment's pod waits
     room         no host is given more than it has
     twice        no pod is bound twice
@@ -18,7 +19,7 @@ from edgek.api.apps import Deployment
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
-from edgek.cluster.store.api import Bind
+from edgek.cluster.store.api import Bind, PutStatus
 from edgek.controllers.scheduler.priority import is_of_job
 from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.settled import UNSETTLED
@@ -36,7 +37,7 @@ DRAIN_S = 1500.0
 LOOK_S = 10.0
 
 
-def _requesting(doc, cpu):
+def requesting(doc, cpu):
     doc["spec"]["template"]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
     return doc
 
@@ -87,7 +88,7 @@ class JobQueue:
             doc = manifests.job(APP, completionMode="Indexed", **AT_MOST_ONCE)
             doc["spec"] |= {"completions": 1, "parallelism": 1}
             doc["metadata"]["name"] = f"{APP}{self._rng.getrandbits(32):x}"
-            self._world.operators.apply(agent, _requesting(doc, cpu))
+            self._world.operators.apply(agent, requesting(doc, cpu))
             self._unstarted.append(doc["metadata"]["name"])
             self._sizes[doc["metadata"]["name"]] = int(cpu.removesuffix("m"))
 
@@ -101,7 +102,7 @@ class JobQueue:
         for image in ("img:1", "img:2"):
             doc = manifests.deployment(SERVICE, APP, image)
             del doc["spec"]["template"]["spec"]["volumes"]
-            world.operators.apply(agent, _requesting(doc, "1100m"))
+            world.operators.apply(agent, requesting(doc, "1100m"))
             self._watch()
         end = world.net.now + DRAIN_S
         while left := [j.key.name for j in agent.snapshot.list(Job) if not j.status.succeeded]:
@@ -132,6 +133,11 @@ class JobQueue:
         is_ours = write.key.name.startswith(APP) and not write.key.name.startswith(SERVICE)
         if self._is_fair and is_ours and isinstance(write, Bind):
             self._check_bind(agent, agent.snapshot.find(write.key), write.node_name)
+        if self._is_fair and is_ours and isinstance(write, PutStatus):
+            pod, node = agent.snapshot.find(write.key), write.status.get("nominatedNodeName")
+            is_new = node and node != pod.status.nominated_node_name
+            if is_new and node != _emptiest(agent.snapshot, pod):
+                raise Broken(f"reserved: {agent.name} nominates {pod.key} for {node}")
 
     def _check_bind(self, agent, pod, node):
         if pod.metadata.uid in self._bound:
@@ -143,7 +149,8 @@ class JobQueue:
             self._unstarted.remove(name)
         if any(self._sizes[other] <= demand(pod)["cpu"] for other in earlier):
             raise Broken(f"order: {agent.name} starts {name} before {earlier}")
-        if earlier and node == _emptiest(agent.snapshot, pod):
+        nominated = {each.status.nominated_node_name for each in agent.snapshot.on_node("")}
+        if earlier and node in (nominated - {None} or {_emptiest(agent.snapshot, pod)}):
             raise Broken(f"reserved: {agent.name} puts {name} on {node} before {earlier}")
         self.passes += bool(earlier)
         for waiting in filter(podstate.is_active, agent.snapshot.on_node("")):

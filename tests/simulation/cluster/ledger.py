@@ -170,7 +170,7 @@ class Ledger:
             return
         run = self._use(agent, pod, agent.name, pod.metadata.labels.get("app", ""))
         owner = pod.metadata.controller_ref()
-        self._note_job(agent.snapshot.get(Job, "default", owner.name))
+        self._note_job(agent.snapshot.get(Job, pod.key.namespace, owner.name))
         job = self._jobs.get(owner.uid)
         # Only a replica makes a node wait at its boot for word of a forced recovery.
         is_unaware = run.uid in self._forced_out and not any(

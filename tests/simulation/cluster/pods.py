@@ -251,7 +251,7 @@ class Pods:
             phase = "Failed" if world.rng.random() < FAILING else "Succeeded"
             machine.exited[box.uid] = phase
             world.note(f"{box.key.name} on {machine.name}: {phase}")
-            if phase == "Succeeded":
+            if phase == "Succeeded" and is_of_job(box.pod):
                 world.ledger.succeeded(machine.name, box)
             if machine.agent is not None:
                 machine.agent.wake()

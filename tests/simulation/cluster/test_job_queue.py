@@ -73,7 +73,7 @@ def test_the_jobs_of_a_lost_home_take_one_line_and_hold_no_others_up():
 
 
 def submit(world, agent, name, cpu, host=None):
-    doc = job_queue._requesting(manifests.job(job_queue.APP), cpu)
+    doc = job_queue.requesting(manifests.job(job_queue.APP), cpu)
     doc["metadata"]["name"] = name
     doc["spec"] |= {"completions": 1, "parallelism": 1, "backoffLimit": 0}
     if host is not None:

@@ -261,7 +261,7 @@ def test_work_that_waits_for_a_part_time_host_is_named_with_it(world, monkeypatc
     monkeypatch.setattr(settling, "states", lambda *_: [status])
     (note,) = settling.wait_settled(Mock(), Mock(), 5, {("Job", "default", "batch")})
     assert note.endswith("waits for a part-time host that is off: n3")
-    column = JOB.live_columns(n1.snapshot)[1]
+    column = JOB.live_columns(n1.snapshot, lambda *_: True)[1]
     assert column.cell(*n1.store.list("Job").docs, n1.wall()) == "Waiting:n3"
     node = unstructure(n1.snapshot.get(Node, "", "n3"))
     assert node_state(node | {"status": {}}) == "Off"

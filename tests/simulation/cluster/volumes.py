@@ -33,6 +33,7 @@ from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.task import Storage
 from edgek.storage.volumes.volumes import NodeVolumes
+from tests.simulation.cluster import released
 from tests.simulation.cluster.leases import LEASE_S
 from tests.simulation.storage.data import REQUEST, Mount
 from tests.simulation.storage.streams import End
@@ -119,8 +120,10 @@ class Volumes:
         """Record the agent's feature level, as `peers/levels.py` does."""
         agent = self.agent
         member = agent.snapshot.get(Member, "", agent.name)
-        if member is not None and levels.lacking(levels.LEVEL, [member]):
-            marked = with_annotations(member, {levels.ANNOTATION: str(levels.LEVEL)})
+        # Only in a world with a queue does a host run the scheduler of its release.
+        level = released.level(agent.machine) if agent.world.queue else levels.LEVEL
+        if member is not None and levels.advertised(member.metadata.annotations) != level:
+            marked = with_annotations(member, {levels.ANNOTATION: str(level)})
             with suppress(EdgekError):
                 agent.commit(*edit(member, marked, expected=True), who="levels")
 

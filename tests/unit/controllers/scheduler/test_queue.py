@@ -66,7 +66,7 @@ def causes(bench):
 
 
 def states(bench):
-    cell = JOB.live_columns(bench.snapshot)[1].cell
+    cell = JOB.live_columns(bench.snapshot, lambda *_: True)[1].cell
     return {d["metadata"]["name"]: cell(d, bench.now) for d in bench.store.list("Job").docs}
 
 
