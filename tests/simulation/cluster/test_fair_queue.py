@@ -42,6 +42,13 @@ def test_namespaces_take_turns_and_all_finish(seed):
     assert not found.nominated if found.has_release else "big" in found.nominated
 
 
+@pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
+def test_all_finish_beside_the_previous_release():
+    found = one_round(1)
+    assert found.has_release
+    assert not found.nominated
+
+
 def test_a_large_job_starves_without_its_nomination(monkeypatch):
     monkeypatch.setattr(Nominations, "new", lambda *_: ())
     with pytest.raises(Broken, match=r"starved: .* big"):
