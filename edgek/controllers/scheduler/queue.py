@@ -154,7 +154,8 @@ class Queue:
     @cached_property
     def _nominations(self) -> Nominations:
         pods = self._pods
-        stated = [e for e in pods.by_name if e.nominated and pods.is_fair and pods.can_be_bound(e)]
+        stated = [each for each in pods.by_name if each.nominated and pods.is_fair]
+        stated = [each for each in stated if each.runs_to_end and pods.can_be_bound(each)]
         return Nominations(pods.in_order(stated), self._hosts, self._snapshot)
 
     def _waits_for(self, pod: Pod, hosts: frozenset[str], nominated: str) -> str:
