@@ -1,7 +1,7 @@
 """`why` and `get jobs -o wide` name those ahead in the queue only to a reader who may list them."""
 
 from tests.support.objects.memberkit import node
-from tests.support.server.rolekit import NATIVE, cluster, path, pod, workload
+from tests.support.server.rolekit import NATIVE, cluster, doc, path, pod, workload
 
 CORE = {"resources": {"requests": {"cpu": "1"}}}
 TABLE = {"accept": "application/json;as=Table;v=v1;g=meta.k8s.io"}
@@ -10,7 +10,8 @@ TABLE = {"accept": "application/json;as=Table;v=v1;g=meta.k8s.io"}
 async def test_an_editor_gets_a_count_and_an_administrator_the_names():
     async with cluster() as it:
         await it.world.store.commit([node("bench")])
-        await it.put(pod("audit", "bank", CORE, restartPolicy="Never"))
+        await it.put(doc("PriorityClass", "high", value=1))  # Both may be of the same second.
+        await it.put(pod("audit", "bank", CORE, restartPolicy="Never", priorityClassName="high"))
         job = workload("Job", "fit", container=CORE)
         uid = (await it.create("ed", job)).json()["metadata"]["uid"]
         owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "fit", "uid": uid}
