@@ -249,7 +249,7 @@ async def why(
     lines[1:1] = queue.values()
     answer = {**named, "settled": entry, "causes": causes, "lines": lines, **queue}
     if isinstance(obj, Job):
-        from edgek.status.reports import job_progress  # An idle agent does not need its memory.
+        from edgek.status.explain import job_progress  # An idle agent does not need its memory.
 
         await turn.rest()
         answer["progress"] = job_progress.of(obj, snapshot)

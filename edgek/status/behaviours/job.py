@@ -142,8 +142,8 @@ def _retry(record: JobRecord, now: float) -> str:
 
 def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     from edgek.controllers.scheduler.queue import Queue
+    from edgek.status.explain import job_progress
     from edgek.status.explain.queued import reservations
-    from edgek.status.reports import job_progress
 
     record, spec, pods = JobRecord.of(job), job.spec, controller.pods_of(job, snapshot)
     active = counted(job.status.active or 0, "pod")

@@ -72,7 +72,7 @@ def _pods(client: Client, job: Job) -> list[Pod]:
 
 def _count(client: Client, job: Job) -> JobProgress:
     """A member of the previous release does not count the indexes itself."""
-    from edgek.status.reports import job_progress
+    from edgek.status.explain import job_progress
 
     doc = client.get(kinds.find("jobs").path(job.key.namespace, job.key.name))
     return job_progress.counted(codec.structure_as(Job, doc), _pods(client, job))

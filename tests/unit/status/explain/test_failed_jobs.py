@@ -14,8 +14,8 @@ from edgek.controllers.settled import SETTLED, UNSETTLED, WARNING
 from edgek.sources.filedrop import records
 from edgek.sources.filedrop.core import Applied
 from edgek.status.behaviours import registry
+from edgek.status.explain import job_progress
 from edgek.status.explain.failed_indexes import named
-from edgek.status.reports import job_progress
 from tests.support.benches.controllerkit import Bench
 from tests.support.objects.jobkit import active, cron_doc, end, job_doc, job_of, running, start
 
