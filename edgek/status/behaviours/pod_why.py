@@ -67,6 +67,10 @@ def why_lines(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
         yield f"its files and log are in the volume {results.claim_key(pod).name}, under {folder}"
     elif path := results.recorded_end(pod).get("path"):
         yield f"until they arrive, its results are kept in {path} on host {pod.spec.node_name}"
+    if results.is_copying(pod) and pod.metadata.deletion_timestamp is not None:
+        from edgek.status.explain.results import discarding
+
+        yield f"it stays until its results have arrived; to give them up, run `{discarding(pod)}`"
     yield from (warning.text for warning in priority_warnings(pod, snapshot))
     yield from _policies(pod, snapshot)
     yield from _multicast(pod, snapshot)

@@ -7,10 +7,14 @@ from edgek.api.kinds.pod_state import is_deleting
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.remedies.advice import command, namespace_words
-from edgek.api.remedies.steps import Step, edgek
+from edgek.api.remedies.steps import Command, Step, edgek
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, seconds_since
 
 PATIENCE_S = 60.0  # A new claim is bound, and a freeze is over, long before that.
+
+
+def discarding(pod: Pod) -> Command:
+    return edgek("delete", f"pod/{pod.key.name}", "--force", *namespace_words(pod.key))
 
 
 def verdict(pod: Pod, copy: Condition, now: float) -> Verdict:
@@ -24,9 +28,9 @@ def verdict(pod: Pod, copy: Condition, now: float) -> Verdict:
         return Verdict(SETTLING, reason, since_s, changes_in_s=PATIENCE_S - since_s)
     place = copy.facts.get("path", "the pod's emptyDir")
     fetch = Step(f"take the files from {place} as root", host=host or "", is_choice=True)
-    by_force = edgek("delete", f"pod/{pod.key.name}", "--force", *namespace_words(pod.key))
     again = ", after which its Job runs it again unless you delete that too"
-    discard = Step("give them up with", by_force, "" if is_deleting(pod) else again, is_choice=True)
+    then = "" if is_deleting(pod) else again
+    discard = Step("give them up with", discarding(pod), then, is_choice=True)
     if copy.reason == results.WAITING:
         look = Step("see what holds up the volume with", command("why", claim))
         return Verdict(UNSETTLED, reason, since_s, remedy=(look, fetch, discard), causes=(claim,))

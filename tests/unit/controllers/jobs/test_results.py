@@ -25,6 +25,7 @@ from edgek.controllers.runtime.writes import put_status
 from edgek.errors import EdgekError
 from edgek.procedures.hosts import blocking_drain
 from edgek.status.behaviours.job import JOB
+from edgek.status.behaviours.pod_why import why_lines
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.pod_summary import pod_status
 from tests.support.benches.clusterkit import Cluster
@@ -266,6 +267,8 @@ def test_a_deleted_pod_whose_results_cannot_arrive_names_the_way_out():
     assert (verdict.state, "the disk is full" in verdict.reason) == ("Unsettled", True)
     assert "--force" in str(verdict.steps[-1].command)
     assert pod_status(bench.doc(Pod, pod.key.name)) == "CopyingResults"
+    lines = why_lines(bench.snapshot.find(pod.key), bench.snapshot, bench.now)
+    assert f"`edgek delete pod/{pod.key.name} --force`" in "".join(lines)
 
 
 def change(**spec):
