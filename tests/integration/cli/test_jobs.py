@@ -168,6 +168,14 @@ async def test_a_sweep_ends_with_its_failed_indexes_and_the_retry(edgek):
     ]
 
 
+async def test_a_queued_job_says_who_is_ahead(edgek):
+    await edgek("create", "job", "earlier", *CREATE[3:])
+    async with started(edgek, *CREATE, "--follow") as output:
+        await output.shows("fit: ahead in the queue: Job default/earlier\n")
+        output.process.send_signal(signal.SIGINT)
+        await output.ends(130)
+
+
 async def test_a_log_that_was_cut_goes_on_and_a_failure_is_the_exit_code(edgek):
     await apply(edgek, cron_doc(job={"backoffLimit": 0}))
     async with started(edgek, *CREATE[:3], "--from", "cj/tick", "--follow") as output:
