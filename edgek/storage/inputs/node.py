@@ -1,7 +1,7 @@
 """The agent's part of uploads and fetches of inputs. It relays the stream of `sender.py`.
 
 A host that lacks a tree makes an offer to another member, with the tree's owner and digest. That
-one answers `lacks`, or else `has` and then sends it.
+one answers `lacks`, or else `queued`. When it has time, it says `has` and sends the tree.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from edgek.util.tasks.nursery import tasks
 
 VERSION = 1  # of the stream; it is in the offer
 ANSWER_S = 45.0  # for a member to say whether it has a tree; one that has just booted waits 30 s
+SENDING_MAX = 6  # trees at once from one host; the other members wait
 _PROGRAM = "edgek.storage.inputs.program"
 
 Start = Callable[[Sequence[str]], Awaitable[Session]]  # `Workers.start_program`
@@ -53,6 +54,7 @@ class NodeInputs:
         self._me = context.config.node_name
         self._peers = Peers(context)
         self._watchers: list[tuple[Path, Progress]] = []  # the callers of `ensure`, by their tree
+        self._senders = trio.Semaphore(SENDING_MAX)
         self.store = TreeStore(context, start)
 
     async def ensure(self, namespace: str, digest: str, progress: Progress) -> Path:
@@ -139,8 +141,11 @@ class NodeInputs:
         with trio.move_on_after(ANSWER_S) as waiting:
             async with self._peers.connect(offer, node) as peer:
                 assert isinstance(peer, relay.Connection)
-                answer = await relay.Frames(peer, what).message()  # Nothing follows it unasked.
+                answers = relay.Frames(peer, what)
+                answer = await answers.message()
                 waiting.deadline = float("inf")
+                if answer["do"] == "queued":
+                    answer = await answers.message()  # Nothing follows this one unasked.
                 if answer["do"] == "error":
                     raise relay.error_of(what, answer)
                 if answer["do"] == "lacks":
@@ -208,7 +213,10 @@ class NodeInputs:
                 await _drain(receiver)
             return
         with self.store.holding(tree), self._peers.while_reachable(node):
-            failure = await self._send(tree, receiver)
+            with suppress(trio.BrokenResourceError):  # The next read fails too.
+                await receiver.send(wire.message("queued"))
+            async with self._senders:
+                failure = await self._send(tree, receiver)
         if isinstance(failure, Conflict):
             with suppress(OSError):
                 await self.store.discard(tree)

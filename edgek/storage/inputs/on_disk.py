@@ -42,7 +42,7 @@ def digest_of(tree: Path) -> str:
 
 def trees(owner: Path) -> list[Path]:
     """Return a namespace's trees, the newest first."""
-    found = (path for path in owner.iterdir() if DIGEST.fullmatch(digest_of(path)))
+    found = (path for path in owner.glob("*") if DIGEST.fullmatch(digest_of(path)))
     return sorted(found, key=arrived_at, reverse=True)
 
 

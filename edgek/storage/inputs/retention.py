@@ -41,6 +41,8 @@ class Uses:
     mounted: frozenset[str] = frozenset()  # by an unfinished pod of this host
     awaited: frozenset[str] = frozenset()  # by an unfinished Job or pod
     named: frozenset[str] = frozenset()  # by those, a finished Job or a CronJob
+    # When the last of the hosts that are away went. It may have a Job that this host lacks.
+    host_left_at: float = -inf
 
 
 @frozen(kw_only=True)
@@ -69,7 +71,8 @@ def decide(
             return Decision(fate=Fate.KEEP if tree.is_uploaded else Fate.SPARE, is_counted=True)
         if tree.is_uploaded and now < (until := tree.arrived_at + UNCLAIMED_S):
             return Decision(fate=Fate.KEEP, is_counted=True, until=until)
-        if tree is newest and now < (until := tree.arrived_at + NEWEST_S):
+        may_have_job = tree.is_uploaded and uses.host_left_at >= tree.arrived_at
+        if (tree is newest or may_have_job) and now < (until := tree.arrived_at + NEWEST_S):
             return Decision(fate=Fate.KEEP if tree.is_uploaded else Fate.SPARE, until=until)
         return Decision(fate=Fate.REMOVE)
 
@@ -98,6 +101,7 @@ def uses_of(namespace: str, snapshot: Snapshot, node: str, running: Iterable[Pod
         mounted=frozenset(digest for pod in own for digest in _digests(pod.spec.volumes)),
         awaited=frozenset(awaited),
         named=frozenset(named | awaited),
+        host_left_at=max((away.since for away in snapshot.presence.away.values()), default=-inf),
     )
 
 

@@ -39,8 +39,8 @@ def owner(namespace: str, snapshot: Snapshot) -> str:
 def holders(namespace: str, snapshot: Snapshot, me: str) -> list[str]:
     """Return the hosts that may have a namespace's trees, the likeliest first.
 
-    Full-time hosts come first, and of those the one with the largest disk. Nothing in the order
-    changes with use, so an upload finds the previous tree."""
+    Full-time hosts come first, and of those the one with the most memory, which is a server and
+    not a gateway. Nothing in the order changes with use, so an upload finds the previous tree."""
     members = snapshot.list(Member)
     names = hosts.names_of(members).union([me]).difference(levels.lacking(LEVEL, members, me))
     names -= {member.key.name for member in members if member.spec.witness}
@@ -48,7 +48,7 @@ def holders(namespace: str, snapshot: Snapshot, me: str) -> list[str]:
 
     def rank(name: str) -> tuple[bool, int, int]:
         node = snapshot.get(Node, "", name)
-        size = int(node.status.capacity.get("ephemeral-storage", 0)) if node else 0
+        size = int(node.status.capacity.get("memory", 0)) if node else 0
         return is_part_time(name), -size, ownership.weight(namespace, name)
 
     return sorted(names, key=rank)

@@ -79,7 +79,7 @@ class TreeStore:
 
     def counted(self, owner: Path) -> list[str]:
         """Return the digests of the trees that count against a namespace's quota."""
-        items = self._items(owner) if owner.exists() else ()
+        items = self._items(owner)
         return [on_disk.digest_of(item.path) for item in items if item.decision.is_counted]
 
     def reserve_bytes(self) -> int:
@@ -91,7 +91,7 @@ class TreeStore:
         unfinished transfers in `sparing` stay, because they may save most of that."""
         while disk.read_room(self.top.parent).free < size_bytes + self.reserve_bytes():
             items = self._removable()
-            if sparing is not None and sparing.exists():
+            if sparing is not None:
                 basis = (*on_disk.trees(sparing)[:1], sparing / on_disk.INCOMING)
                 items = [item for item in items if item.path not in basis]
             unneeded = [item.path for item in items if item.decision.fate is not Fate.KEEP]
@@ -102,7 +102,7 @@ class TreeStore:
     async def discard(self, tree: Path) -> None:
         """Remove a damaged tree, so that an upload replaces it, unless a container has it."""
         is_mounted = on_disk.digest_of(tree) in self._uses(tree.parent).mounted
-        if not is_mounted and not self._held[tree.parent] and tree.exists():
+        if not is_mounted and not self._held[tree.parent]:
             await self._remove([tree])
 
     async def run(self) -> None:

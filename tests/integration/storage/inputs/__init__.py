@@ -1,0 +1,1 @@
+"""The inputs of Jobs with the real workers."""
