@@ -42,6 +42,11 @@ def content_of(entry: Entry) -> Entry:
     return Entry(b"", entry.kind, entry.size, entry.value)
 
 
+def own_bytes(page: bytes) -> int:
+    """Return the room for a page and its directories and links, which trees cannot share."""
+    return len(page) + blocks.PAGE * sum(not entry.is_file for entry in listing.unpack(page))
+
+
 class Basis:
     """A page that several trees share is read only once, for the newest of them."""
 
@@ -51,17 +56,21 @@ class Basis:
         self.files: dict[Entry, Place] = {}  # by their content
         self.large: dict[bytes, Place] = {}  # by their paths
         self.counted: set[Entry] = set()  # the contents of the counted trees
-        counted_pages = set[bytes]()
+        self.counted_own_bytes = 0
+        counted_pages: dict[bytes, int] = {}
         for tree in on_disk.trees(owner):
+            is_counted = on_disk.digest_of(tree) in counted
             with suppress(Failed):  # A damaged tree is no basis.
                 for page in on_disk.read_pages(tree):
                     digest = pages.digest(page)
                     if digest not in self.pages:
                         self.pages[digest] = page
                         self._add(tree / on_disk.FILES, page)
-                    if on_disk.digest_of(tree) in counted and digest not in counted_pages:
-                        counted_pages.add(digest)
+                    if is_counted and digest not in counted_pages:
+                        counted_pages[digest] = own_bytes(page)
                         self.counted.update(map(content_of, listing.unpack(page)))
+                    if is_counted:
+                        self.counted_own_bytes += counted_pages[digest]
 
     def _add(self, directory: Path, page: bytes) -> None:
         for entry in listing.unpack(page):

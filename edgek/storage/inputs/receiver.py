@@ -1,7 +1,7 @@
 """Receives a tree of inputs, for an upload and for a fetch. `sender.py` describes the stream.
 
 The sender is not trusted. Its files arrive in `incoming` under names that are made of their
-digests, and each is read again and checked. Only then is the tree made, of hard links to them and
+digests, and each is checked against its digest. Then is the tree made, of hard links to them and
 to the files of older trees. It is synced before it gets its name. What is left in `incoming` is
 checked anew by the next transfer, so it need not outlast a power cut.
 
@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.storage.inputs import listing, on_disk
-from edgek.storage.inputs.basis import Basis, Place, content_of
+from edgek.storage.inputs.basis import Basis, Place, content_of, own_bytes
 from edgek.storage.inputs.listing import Entry, Kind, Listing
 from edgek.storage.trees.by_descriptor import opened
 from edgek.storage.worker import blocks, host
@@ -31,6 +31,7 @@ from edgek.util import atomic
 from edgek.util.humanize import binary_size
 
 BATCH_FILES, BATCH_BYTES = 1000, 64 << 20  # of one `fetch`
+_FLUSH_BYTES = 16 << 20
 _DRAFT = "draft"
 _MODES = {Kind.FILE: 0o644, Kind.EXECUTABLE: 0o755, Kind.DIRECTORY: 0o755}
 
@@ -70,7 +71,7 @@ def receive(wire: Wire, order: Order, comparing: Callable[[int], None] = lambda 
     basis = Basis(owner, order.counted)
     tree = _receive_listing(wire, basis, order.digest)
     numbers = {content_of(e): n for n, e in enumerate(tree.entries) if e.is_file and e.size}
-    spare_bytes = _check_quota(order, basis, numbers)
+    spare_bytes = _check_quota(order, basis, tree, numbers)
     places: dict[Entry, Place] = {}
     missing = []
     for content, number in numbers.items():
@@ -126,13 +127,14 @@ def _read_run(wire: Wire, bytes_max: int) -> bytes:
     return bytes(run)
 
 
-def _check_quota(order: Order, basis: Basis, contents: Collection[Entry]) -> int:
+def _check_quota(order: Order, basis: Basis, tree: Listing, contents: Collection[Entry]) -> int:
     """Raise Failed if the tree exceeds the quota. Return what is left for unfinished transfers."""
     if not order.quota:
         return listing.BYTES_MAX
-    used = sum(content.size for content in basis.counted)
+    used = basis.counted_own_bytes + sum(content.size for content in basis.counted)
     added = sum(content.size for content in contents if content not in basis.counted)
-    if added and used + added > order.quota_bytes:
+    added += sum(map(own_bytes, tree.pages))
+    if used + added > order.quota_bytes:
         left = binary_size(max(0, order.quota_bytes - used))
         raise Failed(
             f"exceeded quota: {order.quota}: the inputs need {binary_size(added)} of "
@@ -147,8 +149,7 @@ def _check_room(order: Order, tree: Listing, missing: Sequence[int], spare_bytes
     """Raise Full unless the tree fits. Files of other transfers go first if they are in the way."""
     incoming = Path(order.owner, on_disk.INCOMING)
     left = {file.name: file.stat() for file in os.scandir(incoming)}
-    needed = sum(map(len, tree.pages))
-    needed += blocks.PAGE * sum(not entry.is_file for entry in tree.entries)
+    needed = sum(map(own_bytes, tree.pages))
     for entry in (tree.entries[number] for number in missing):
         begun = left.get(_name(entry))
         needed += max(0, entry.size - (begun.st_blocks * 512 if begun else 0)) + blocks.PAGE
@@ -187,8 +188,8 @@ def _fetch(
         comparing(sum(it.size for it, known in zip(entries, sums, strict=True) if known))
         wire.send("fetch", done=done, total=total)
         wire.write_run(json.dumps(list(zip(batch, sums, strict=True))).encode())
-        for entry in entries:
-            _receive_file(wire, incoming / _name(entry), entry)
+        for entry, known in zip(entries, sums, strict=True):
+            _receive_file(wire, incoming / _name(entry), entry, is_blank=not known)
             done += entry.size
 
 
@@ -218,9 +219,11 @@ def _begin(path: Path, entry: Entry, older: Place | None) -> blocks.Sums:
         return {} if is_new else blocks.sums(fd)
 
 
-def _receive_file(wire: Wire, path: Path, entry: Entry) -> None:
+def _receive_file(wire: Wire, path: Path, entry: Entry, *, is_blank: bool) -> None:
+    """Write a file's pieces, and check its digest. One that `is_blank` need not be read again."""
+    hasher = digest_file.Hasher()
     with opened(str(path), os.O_RDWR) as fd:
-        end = 0
+        end = flushed = 0
         for frame in wire.chunks():
             if len(frame) < PIECE.size:
                 raise Changed(entry)
@@ -229,9 +232,16 @@ def _receive_file(wire: Wire, path: Path, entry: Entry) -> None:
             is_valid = 0 < length <= blocks.BLOCK and len(data) in (0, length)
             if not is_valid or offset < end or offset + length > entry.size:
                 raise Changed(entry)
-            blocks.write(fd, Piece(offset, length, data))
+            piece = Piece(offset, length, data)
+            blocks.write(fd, piece)
+            if is_blank:
+                hasher.add(piece)
             end = offset + length
-    if not Place(path.parent, os.fsencode(path.name)).has(entry):
+            if end - flushed >= _FLUSH_BYTES:  # This starts the write to the disk, without waiting.
+                os.posix_fadvise(fd, flushed, end - flushed, os.POSIX_FADV_DONTNEED)
+                flushed = end
+        digest = hasher.digest(entry.size) if is_blank else digest_file.digest_of(fd)
+    if digest != entry.value:
         path.unlink()
         raise Changed(entry)
 

@@ -115,6 +115,15 @@ async def test_a_replacement_needs_the_right_to_evict_that_pod():
         assert await it.code("vera", "POST", f"{NATIVE}/replacements/shop/x") == 403
 
 
+async def test_an_upload_of_inputs_needs_the_right_to_create_jobs_in_that_namespace():
+    async with cluster() as it:
+        await it.put(binding("eve", "edit", "shop"))
+        own, other = (f"{NATIVE}/inputs/{name}" for name in ("shop", "bank"))
+        assert await it.code("eve", "GET", own) == 400, "only the WebSocket is missing"
+        assert await it.code("eve", "GET", other) == 403
+        assert await it.code("vera", "GET", own) == 403
+
+
 async def test_a_role_sees_only_the_data_of_its_namespaces():
     async with cluster() as it:
         await it.put(*(writer(f"/srv/{name}", namespace=name) for name in ("shop", "bank")))

@@ -1,6 +1,5 @@
 """Which host keeps a namespace's inputs, what its quota leaves, and when they leave."""
 
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

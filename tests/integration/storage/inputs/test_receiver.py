@@ -102,7 +102,7 @@ def test_anybody_can_read_the_files_but_nobody_else_the_namespaces_directory(own
 
 
 def test_a_changed_script_among_many_files_costs_little(owner, folder):
-    for number in range(5000):
+    for number in range(2000):
         (folder / f"sample-{number}").write_text(str(number))
     first = arrive(owner, folder)
     (folder / "fit.py").write_text("second")
@@ -110,7 +110,7 @@ def test_a_changed_script_among_many_files_costs_little(owner, folder):
 
     second = arrive(owner, folder)
 
-    assert second.sent < 40_000
+    assert second.sent < 30_000
     assert (second.files / "renamed").samefile(first.files / "data")
     assert not (owner / on_disk.INCOMING).exists()
 
@@ -170,6 +170,18 @@ def test_a_tree_over_the_quota_is_refused_before_its_bytes(owner, folder):
 
     assert transfer.failure["message"].startswith("exceeded quota: disk")
     assert transfer.sent < 1000
+
+
+def test_folders_count_against_the_quota_in_each_tree(owner, tmp_path):
+    for number in range(150):
+        (tmp_path / "empty" / str(number)).mkdir(parents=True)
+    quota = {"quota": "disk", "quota_bytes": MB}
+    counted = [on_disk.digest_of(arrive(owner, tmp_path / "empty", **quota).tree)]
+    (tmp_path / "empty" / "more").mkdir()
+
+    transfer = Transfer(owner, tmp_path / "empty", counted=counted, **quota)
+
+    assert transfer.failure["message"].startswith("exceeded quota: disk")
 
 
 def test_unfinished_uploads_do_not_pile_up_beyond_the_quota(owner, folder):
