@@ -115,8 +115,8 @@ def pods_of(job: Job, snapshot: Snapshot) -> list[Pod]:
     return _controlled(job, snapshot.owned(Pod, job.metadata.uid or ""))
 
 
-def _uncounted(job: Job, snapshot: Snapshot) -> Sequence[Pod]:
-    """Return the pods that a reconcile must look at, however many others have ended."""
+def uncounted_pods(job: Job, snapshot: Snapshot) -> Sequence[Pod]:
+    """Return its pods without those that have ended by themselves and are counted."""
     if job.spec.manual_selector:  # Only a generated one is known to the index.
         return pods_of(job, snapshot)
     return snapshot.indexed(Pod, "uncounted", job.metadata.uid or "")
@@ -181,7 +181,7 @@ class _Pass:
     def __init__(self, job: Job, snapshot: Snapshot, me: str, now: float) -> None:
         self.job, self.spec, self.snapshot, self.me, self.now = job, job.spec, snapshot, me, now
         self.record = JobRecord.of(job)
-        self.pods = _uncounted(job, snapshot)
+        self.pods = uncounted_pods(job, snapshot)
         self.active = [pod for pod in self.pods if jobpods.is_working(pod)]
         self.stopping = [
             p for p in self.pods if podstate.is_deleting(p) and not jobpods.has_stopped(p)

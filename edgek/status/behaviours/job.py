@@ -64,7 +64,8 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Ver
             return Verdict(SETTLING, "succeeded; waiting for its other pods to stop", since_s)
         return Verdict(SETTLED, "completed", since_s)
     since_s = seconds_since(job.status.start_time or job.metadata.creation_timestamp, now)
-    pods = active_pods(job, snapshot)
+    uncounted = controller.uncounted_pods(job, snapshot)
+    pods = list(filter(podstate.is_active, uncounted))
     if job.spec.suspend:
         return Verdict(SETTLING if pods else SETTLED, "suspended", since_s)
     if job.replaces_lost_pods():
@@ -75,7 +76,7 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Ver
         return Verdict(SETTLED, f"running, {_progress(job)}", since_s)
     if why := controller.refusal(job, snapshot):
         return refused(job.key, why.message, why.quota, since_s)
-    left_s, count = controller.rejections(controller.pods_of(job, snapshot), now)
+    left_s, count = controller.rejections(uncounted, now)
     if left_s and count >= interrupted.OFTEN:
         find = "find that host with `edgek get pods -A -o wide`, and make room on it"
         return Verdict(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=find)

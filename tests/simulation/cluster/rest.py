@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from edgek.api import indexset
 from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.daemonset import DaemonSet
-from edgek.api.kinds.job import Job
+from edgek.api.kinds.job import Job, indexes_of
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.pod import Pod
 from edgek.controllers import settled
@@ -90,7 +91,8 @@ def _other_workloads(agent: Agent) -> str:
         if not len(pods) == ready == count:
             return f"{each.key}: {ready} of {len(pods)} ready, {count} asked"
     for job in snapshot.list(Job):
-        if (job.status.succeeded or 0) < job.spec.completions:
+        given_up = indexset.parse(job.status.failed_indexes or "").bit_count()
+        if (job.status.succeeded or 0) + given_up < indexes_of(job.spec).bit_count():
             return f"{job.key}: {job.status}"
     return ""
 

@@ -45,6 +45,7 @@ def trial(world, accident, _):
                 terminal.run(machine.agent, "edgek retry job/tune")
             world.net.run(world.rng.uniform(0.0, 3.0))
             accident(world, world.rng.choice(world.staying))
+            world.net.run(results.AWAY_S[-1])
             await_end(world)
     world.net.run(2 * SEEN_S)
     first, *later = every = attempts(world)
@@ -54,6 +55,7 @@ def trial(world, accident, _):
     world.copies.check("default", "tuned", COUNT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("accident", [results.blackout, results.partition], ids=name_of)
 def test_retries_run_only_what_has_failed_and_each_index_has_one_result(seed, accident):
