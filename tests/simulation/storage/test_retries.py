@@ -29,12 +29,10 @@ def await_end(world):
     world.net.run(SEEN_S)
     world.await_(have_ended, "a Job does not end")
     world.await_(lambda: len(world.agents) == len(world.staying), "a host stays away")
-    world.calm()
 
 
 def trial(world, accident, _):
     world.release(0, None)
-    world.finish()
     with Patched(((pods, "FAILING", 1.0),)):
         lines = io.TextIOWrapper(io.BytesIO(b"--seed 1\n" * COUNT))
         expect(not terminal.run(world.agents[0], CREATE, lines).failure, "it is refused")
@@ -47,6 +45,7 @@ def trial(world, accident, _):
             accident(world, world.rng.choice(world.staying))
             world.net.run(results.AWAY_S[-1])
             await_end(world)
+    world.calm()
     world.net.run(2 * SEEN_S)
     first, *later = every = attempts(world)
     for before, retry in zip(every, later, strict=False):
