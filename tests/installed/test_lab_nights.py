@@ -10,28 +10,33 @@ import shlex
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from datetime import datetime
 from hashlib import sha256
 
 import pytest
 
 from edgek.api.quantity import Quantity
 from edgek.host.install import sample
-from tests.installed.harness import pod_paths
 from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.lab import (
+    BENCHES,
+    index_of,
+    node_of,
+    on_each,
+    running,
+    start_lab,
+    wait_until_the_benches_are_away,
+)
 from tests.support.network.netns import sh
 from tests.support.polling import until, until_equal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]
 
-BENCHES = ("bench1", "bench2")
 COMPLETIONS, DATA_BYTES = 20, 200_000
-SLOTS = 2  # on each host, so two nights interrupt eight pods, and the default limit is six
+SLOTS = 2  # on each host, so two nights interrupt eight pods
 TRIES = 30  # For some seconds after a power cut, half of the requests go to the bench.
-INDEX = "batch.kubernetes.io/job-completion-index"
 FIT = f"""
 trap 'exit 143' TERM
 cd /out
@@ -40,58 +45,12 @@ head -c {DATA_BYTES} /dev/urandom > data
 until timeout 3 wget -qO- "http://gate/$JOB_COMPLETION_INDEX" > /dev/null 2>&1; do sleep 1; done
 sha256sum data | tee -a ended
 """
-SERVICE = """
-apiVersion: apps/v1
-kind: Deployment
-metadata: {{name: {name}}}
-spec:
-  replicas: {replicas}
-  selector: {{matchLabels: {{app: {name}}}}}
-  template:
-    metadata: {{labels: {{app: {name}}}}}
-    spec:
-      terminationGracePeriodSeconds: 1
-      nodeSelector: {selector}
-      containers:
-        - name: web
-          image: {image}
-          command: [sh, -c, "echo $NODE > /www/node; exec /entrypoint"]
-          env: [{{name: NODE, valueFrom: {{fieldRef: {{fieldPath: spec.nodeName}}}}}}]
----
-apiVersion: v1
-kind: Service
-metadata: {{name: {name}}}
-spec: {{selector: {{app: {name}}}, ports: [{{port: 80, targetPort: 8080}}]}}
-"""
 Files = dict[str, bytes]
-
-
-def on_each(work: Callable, hosts: Iterable) -> list:
-    with ThreadPoolExecutor() as pool:
-        return list(pool.map(work, hosts))
 
 
 @pytest.fixture(scope="module")
 def lab(boot) -> list[Host]:
-    def installed(name: str) -> Host:
-        host = boot(name)
-        pod_paths.install(host)
-        return host
-
-    server, *benches = on_each(installed, ("server", *BENCHES))
-    for bench in benches:
-        bench.run("edgek join - --discard", server.run("edgek token create"))
-    server.run(f"edgek label node {' '.join(BENCHES)} edgek.dev/part-time=true")
-    for name, replicas, selector in (
-        ("web", 2, {}),
-        ("gate", 1, {"kubernetes.io/hostname": "server"}),
-    ):
-        text = SERVICE.format(name=name, replicas=replicas, selector=selector, image=sample.IMAGE)
-        server.run("edgek apply -f -", text)
-    server.settle()
-    for bench in benches:
-        bench.sync()
-    return [server, *benches]
+    return start_lab(boot, web=2)
 
 
 @contextmanager
@@ -116,27 +75,6 @@ def visited(server: Host) -> Iterator[None]:
         finally:
             over.set()
         assert visitor.result()
-
-
-def running(server: Host, selector: str, since_s: float) -> list[dict]:
-    """Return the pods that run. A bench's status may be yesterday's, so there the start counts."""
-
-    def runs(pod: dict) -> bool:
-        (container,) = pod["status"].get("containerStatuses") or ({},)
-        started = container.get("state", {}).get("running", {}).get("startedAt")
-        if not started or "deletionTimestamp" in pod["metadata"]:
-            return False
-        return node_of(pod) == "server" or datetime.fromisoformat(started).timestamp() >= since_s
-
-    return list(filter(runs, server.get(f"pods -l {selector}")["items"]))
-
-
-def node_of(pod: dict) -> str:
-    return pod["spec"]["nodeName"]
-
-
-def index_of(pod: dict) -> int:
-    return int(pod["metadata"]["annotations"][INDEX])
 
 
 def wait_for_full_slots(server: Host, since_s: float, done: Iterable[int]) -> list[dict]:
@@ -171,7 +109,7 @@ def fetch_results(server: Host, to: str) -> dict[int, Files]:
         if place.name.startswith("failed-"):
             assert "ended" not in files, place.name
             continue
-        assert files.keys() == {"begun", "data", "ended", "fit.log"}, place.name
+        assert files.keys() == {"begun", "data", "ended", "fit.log", "edgek-run.info"}, place.name
         assert files["begun"].decode() == f"index {place.name}\n"
         assert len(files["data"]) == DATA_BYTES
         assert files["ended"].decode() == f"{sha256(files['data']).hexdigest()}  data\n"
@@ -199,11 +137,7 @@ def test_a_sweep_and_a_service_last_through_two_nights(lab: list[Host]) -> None:
             wait_for_a_replica_on_a_bench(server, morning_s)
 
             on_each(switch_off, benches)
-            until(
-                lambda: all(server.members()[name] != "alive" for name in BENCHES),
-                "the benches are away",
-                PATIENCE_S,
-            )
+            wait_until_the_benches_are_away(server)
             until_equal(
                 lambda: [*map(node_of, running(server, "app=web", time.time()))],
                 ["server", "server"],
@@ -227,4 +161,4 @@ def test_a_sweep_and_a_service_last_through_two_nights(lab: list[Host]) -> None:
     assert found.items() >= read.items()
     assert not [path for path in server.path("/root/end").glob(".*/**/*") if path.is_file()]
     job = server.get("job fit")
-    assert (job["spec"]["backoffLimit"], job["status"].get("failed", 0)) == (6, 0)
+    assert (job["spec"]["backoffLimitPerIndex"], job["status"].get("failed", 0)) == (2, 0)
