@@ -1,8 +1,9 @@
-"""The two hosts of scripts/bench/transfer, and what its parts measure on them."""
+"""The hosts of scripts/bench/transfer and scripts/bench/inputs, and what is measured on them."""
 
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -11,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 CLUSTER = Path(__file__).resolve().parents[1] / "cluster"
@@ -101,20 +102,43 @@ def new_disk(place: Path, size: str) -> Iterator[None]:
 
 @contextmanager
 def hosts(name: str, mbit: int, rounds: int, disk_size: str = "") -> Iterator[Bench]:
+    with cluster(name, 2, mbit, disk_size) as (first, second):
+        yield Bench(first, second, rounds)
+
+
+@contextmanager
+def cluster(name: str, count: int, mbit: int, disk_size: str = "") -> Iterator[list[Host]]:
     """With `disk_size`, the hosts share a file system of their own."""
     run(CLUSTER, "down", "--name", name)
     with new_disk(STATE / name, disk_size) if disk_size else nullcontext():
-        for node in ("node1", "node2"):  # Otherwise each would get a loop device of its own.
-            (STATE / name / node).mkdir(parents=True)
+        for number in range(1, count + 1):  # Otherwise each would get a loop device of its own.
+            (STATE / name / f"node{number}").mkdir(parents=True)
         try:
-            nodes = json.loads(run(CLUSTER, "up", "--nodes", "2", "--name", name))["nodes"]
-            bench = Bench(*map(Host, nodes), rounds)
-            for host in (bench.first, bench.second) if mbit else ():
-                shape = f"tc qdisc add dev eth0 root tbf rate {mbit}mbit burst 1mb latency 50ms"
-                run(*host.inside, *shape.split())
-            yield bench
+            nodes = json.loads(run(CLUSTER, "up", "--nodes", count, "--name", name))["nodes"]
+            for node in nodes:
+                limit_link(node["netns"], mbit)
+            yield list(map(Host, nodes))
         finally:
             run(CLUSTER, "down", "--name", name)
+
+
+def limit_link(netns: str, mbit: int) -> None:
+    """Limit what a network namespace sends, unless `mbit` is 0."""
+    if mbit:
+        shape = f"tc -n {netns} qdisc add dev eth0 root tbf rate {mbit}mbit burst 1mb latency 50ms"
+        run(*shape.split())
+
+
+def report(rows: list[Row], mbit: int, as_json: bool) -> None:
+    load = os.getloadavg()[0]
+    if as_json:
+        print(json.dumps({"rows": list(map(asdict, rows)), "mbit": mbit, "load": load}))
+        return
+    print(f"{'':48}{'edgek':>10}{'peer':>10}{'ratio':>8}  goal")
+    for row in rows:
+        beside = f"{row.peer:10.2f}{row.ours / row.peer:8.2f}" if row.peer else ""
+        print(f"{row.what:48}{row.ours:10.2f}{beside:18}  {row.goal}")
+    print(f"link: {mbit or 'unlimited'} Mbit/s; load average: {load:.1f}")
 
 
 def run(*argv: object, **more) -> str:

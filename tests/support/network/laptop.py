@@ -17,7 +17,7 @@ class Laptop:
     """Its programs get a home of their own, and no environment that leads to a cluster."""
 
     def __init__(self, netns: str, home: Path) -> None:
-        self.home = home
+        self.netns, self.home = netns, home
         path = os.environ["PATH"]
         self._prefix = ["ip", "netns", "exec", netns, "env", "-i", f"HOME={home}", f"PATH={path}"]
 
