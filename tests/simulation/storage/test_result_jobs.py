@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from edgek.api.results import pod_folder
+from edgek.api.results import is_copying, pod_folder, recorded_end
 from edgek.controllers.jobs import job
 from tests.simulation.cluster import pods
 from tests.simulation.cluster.stateful_trials import SEEN_S, expect
@@ -60,10 +60,11 @@ ENDINGS = {
 }
 
 
-def ended(world, ending, accident, at, *, succeeded):
+def ended(world, ending, accident, at):
     """Each pod that there is now must bring its folder home."""
     uids = {pod.metadata.uid for pod in world.pods()}
-    folders = {pod_folder(pod, succeeded=succeeded) for pod in world.pods()}
+    done = {p.key for p in world.pods() if recorded_end(p).get("phase") == "Succeeded"}
+    folders = {pod_folder(pod, succeeded=pod.key in done) for pod in world.pods()}
     world.copies.is_held = True
     world.do(world.other(), ENDINGS[ending])
     world.net.run(10.0)
@@ -73,13 +74,13 @@ def ended(world, ending, accident, at, *, succeeded):
     world.net.run(results.AWAY_S[-1] + 2 * SEEN_S)
     lost = folders - {folder for *_, folder in world.copies.arrived}
     expect(not lost, f"lost: {sorted(lost)} never arrived")
-    world.copies.check("default", CLAIM, results.COMPLETIONS)
+    world.copies.check("default", CLAIM, None)
 
 
 def ended_at_work(ending):
     def trial(world, accident, at):
         world.release(0, None)
-        world.finish()
+        world.await_(lambda: not any(map(is_copying, world.pods())), "the first copies wait")
         world.do(world.other(), "edgek delete job/fit")
         world.await_(lambda: not world.pods(), "the first Job's pods stay")
         with Patched(((pods, "JOB_S", (1e6,)),)):
@@ -87,7 +88,7 @@ def ended_at_work(ending):
             world.net.run(SEEN_S)
             running = [pod for pod in world.pods() if pod.status.phase == "Running"]
             expect(len(running) == results.COMPLETIONS, "the second Job does not run")
-            ended(world, ending, accident, at, succeeded=False)
+            ended(world, ending, accident, at)
 
     return trial
 
@@ -104,7 +105,7 @@ def test_the_files_of_a_pod_that_is_ended_arrive(ending, accident):
 @pytest.mark.parametrize("accident", [results.night, results.partition], ids=name_of)
 def test_finished_results_outlast_the_deletion_of_their_job(accident):
     def trial(world, accident, at):
-        ended(world, "the Job's deletion", accident, at, succeeded=True)
+        ended(world, "the Job's deletion", accident, at)
 
     for step in drawn_steps(20, 1, f"deleted {accident.__name__}"):
         assert results.run(0, trial, accident, step) == "", step
