@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from datetime import datetime
 
-from edgek.api import arguments, indexset
+from edgek.api import arguments, indexset, sweep
 from edgek.api.kind import Kind, fill
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import selector_pair
@@ -28,6 +28,7 @@ from edgek.api.podspec import defaults
 from edgek.api.podspec.replicated import REPLICAS_MAX, template_selector
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation import pod_template
+from edgek.api.quantity import Quantity
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.util.classes import evolve, field, frozen
 
@@ -182,7 +183,7 @@ def indexes_of(spec: JobSpec) -> int:
 def default_spec(spec: JobSpec) -> JobSpec:
     """Fill in everything that does not depend on the Job's name."""
     if spec.each:
-        spec = fill(spec, completion_mode="Indexed", completions=len(spec.each))
+        spec = _default_sweep(spec)
     if spec.parallelism is None:
         spec = fill(spec, completions=1)
     policy = spec.pod_failure_policy
@@ -197,6 +198,30 @@ def default_spec(spec: JobSpec) -> JobSpec:
         suspend=False,
         manual_selector=False,
     )
+
+
+def _default_sweep(spec: JobSpec) -> JobSpec:
+    """A Job's own `backoffLimit` replaces the limit for each index, and its own `parallelism`
+    replaces the request that limits how many pods run."""
+    usual = sweep.defaults(len(spec.each))
+    spec = fill(spec, completion_mode="Indexed", completions=len(spec.each))
+    if spec.backoff_limit is None and spec.is_indexed:
+        spec = fill(spec, backoff_limit_per_index=usual.backoff_limit_per_index)
+    if spec.parallelism is None and usual.cpu is not None:
+        spec = evolve(spec, template=_with_cpu(spec.template, usual.cpu))
+    return fill(spec, parallelism=usual.parallelism)
+
+
+def _with_cpu(template: PodTemplateSpec, cpu: str) -> PodTemplateSpec:
+    """Give the first container this request, unless a container names an amount of cpu."""
+    containers = template.spec.containers
+    amounts = ({**it.resources.limits, **it.resources.requests} for it in containers)
+    if not containers or any("cpu" in amount for amount in amounts):
+        return template
+    first, *others = containers
+    requests = {**first.resources.requests, "cpu": Quantity.parse(cpu)}
+    first = evolve(first, resources=evolve(first.resources, requests=requests))
+    return evolve(template, spec=evolve(template.spec, containers=(first, *others)))
 
 
 def _default_rule(rule: PodFailurePolicyRule) -> PodFailurePolicyRule:
@@ -269,9 +294,10 @@ def validate_spec(found: Findings, at: str, spec: JobSpec, name: str) -> None:
 
 
 def _completions_max(spec: JobSpec) -> int:
+    """A Job with `each` has a limit on its lines, which `_each` reports."""
     may_fail = spec.max_failed_indexes
     is_bounded = may_fail is not None and may_fail <= indexset.FAILED_INDEXES_MAX
-    if spec.backoff_limit_per_index is None or is_bounded:
+    if spec.backoff_limit_per_index is None or is_bounded or spec.each:
         return indexset.INDEXES_MAX
     return indexset.FAILED_INDEXES_MAX
 

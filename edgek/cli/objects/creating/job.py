@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from edgek.api import sweep
 from edgek.api.document import Doc
 from edgek.api.indexset import FAILED_INDEXES_MAX, INDEXES_MAX
 from edgek.cli import options
@@ -15,8 +16,6 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
-PARALLELISM_MAX = 250  # The queue decides how many pods run. This bounds those that wait in it.
-RETRIES_PER_INDEX = 2  # With 0, a night on a part-time host would fail an index.
 _ONLY_WITH_IMAGE = ("completions", "each", "inputs", "requests", "results", "env", "node_selector")
 
 
@@ -93,11 +92,12 @@ def _add_indexes(spec: Doc, count: int | None, each: str | None) -> None:
     if count is None:
         return
     spec["completionMode"] = "Indexed"
-    spec |= {"completions": count, "parallelism": min(count, PARALLELISM_MAX)}
-    if count > 1:
-        spec["backoffLimitPerIndex"] = RETRIES_PER_INDEX
-        # Pods without a request would all start at once.
-        spec["template"]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "1"}}
+    usual = sweep.defaults(count)
+    spec |= {"completions": count, "parallelism": usual.parallelism}
+    if usual.backoff_limit_per_index is not None:
+        spec["backoffLimitPerIndex"] = usual.backoff_limit_per_index
+    if usual.cpu is not None:
+        spec["template"]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": usual.cpu}}
     if count > FAILED_INDEXES_MAX:
         spec["maxFailedIndexes"] = FAILED_INDEXES_MAX
 

@@ -90,3 +90,27 @@ def test_the_arguments_and_the_indexes_of_a_retry_never_change():
     old = admit(job_doc(each=["a", "b"], retry={"of": "a", "indexes": "0"}), create=True)
     new = job_doc(each=["a", "c"], retry={"of": "a", "indexes": "1"})
     assert paths(new, old) == ["spec.each", "spec.retry"]
+
+
+@pytest.mark.parametrize(
+    ("own", "resources", "expected"),
+    [
+        ({}, {}, (3, 2, "1")),
+        ({}, {"requests": {"memory": "1Gi"}}, (3, 2, "1")),
+        ({}, {"requests": {"cpu": "100m"}}, (3, 2, "100m")),
+        ({"each": ["a"]}, {}, (1, None, None)),
+        ({"each": ["a"] * 300}, {}, (250, 2, "1")),
+        ({"parallelism": 2}, {}, (2, 2, None)),
+        ({"backoffLimitPerIndex": 0}, {}, (3, 0, "1")),
+        ({"backoffLimit": 0}, {}, (3, None, "1")),
+    ],
+)
+def test_each_brings_the_defaults_of_a_sweep_unless_the_job_has_its_own(own, resources, expected):
+    doc = job_doc(**{"each": ["a", "b", "c"], **own})
+    doc["spec"]["template"]["spec"]["containers"][0]["resources"] = resources
+    stored = admit(doc, create=True)
+    spec = stored["spec"]
+    requests = spec["template"]["spec"]["containers"][0].get("resources", {}).get("requests", {})
+
+    assert (spec["parallelism"], spec.get("backoffLimitPerIndex"), requests.get("cpu")) == expected
+    assert admit(doc, create=False, old=stored) == stored == admit(stored, create=False, old=stored)
