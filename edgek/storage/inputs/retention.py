@@ -44,6 +44,10 @@ class Uses:
     # When the last of the hosts that are away went. It may have a Job that this host lacks.
     host_left_at: float = -inf
 
+    def may_mount(self, digest: str) -> bool:
+        """Return whether a container of this host may have the tree."""
+        return self.has_unknown_pod or digest in self.mounted
+
 
 @frozen(kw_only=True)
 class Decision:
@@ -59,10 +63,9 @@ def decide(
     newest = max(trees, key=lambda tree: (tree.arrived_at, tree.digest), default=None)
 
     def of(tree: Tree) -> Decision:
-        if tree.digest in uses.mounted:
-            return Decision(fate=Fate.KEEP, is_counted=True)
-        if uses.has_unknown_pod:
-            return Decision(fate=Fate.KEEP, is_counted=tree.digest in uses.named)
+        if uses.may_mount(tree.digest):
+            is_counted = tree.digest in uses.mounted or tree.digest in uses.named
+            return Decision(fate=Fate.KEEP, is_counted=is_counted)
         if not has_namespace:
             return Decision(fate=Fate.REMOVE)
         if tree.digest in uses.awaited:

@@ -100,9 +100,9 @@ class TreeStore:
             await self._remove(unneeded[:1])
 
     async def discard(self, tree: Path) -> None:
-        """Remove a damaged tree, so that an upload replaces it, unless a container has it."""
-        is_mounted = on_disk.digest_of(tree) in self._uses(tree.parent).mounted
-        if not is_mounted and not self._held[tree.parent]:
+        """Remove a damaged tree, so that an upload replaces it, unless a pod may have it."""
+        may_be_mounted = self._uses(tree.parent).may_mount(on_disk.digest_of(tree))
+        if not may_be_mounted and not self._held[tree.parent]:
             await self._remove([tree])
 
     async def run(self) -> None:

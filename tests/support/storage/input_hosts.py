@@ -93,6 +93,7 @@ class Lab(World):
         super().__init__()
         self._top, self._nursery = top, nursery
         self.nodes = {}
+        self.running = []  # the pods that have containers, on every host
         self.asked = []  # the hosts that were connected to
         self.sent = 0  # by those hosts
         self.cut_at = None  # The connection breaks once, when `sent` reaches this.
@@ -101,7 +102,7 @@ class Lab(World):
         self.host(name, **facts)
         config = Config(node_name=name, state_dir=self._top / name)
         config.state_dir.mkdir()
-        pods = SimpleNamespace(adopted=trio.Event(), active_in=lambda _: [])
+        pods = SimpleNamespace(adopted=trio.Event(), active_in=lambda _: self.running)
         pods.adopted.set()
         context = SimpleNamespace(
             config=config, cache=self.cache, snapshot=self.snapshot, pods=pods

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 import trio
 
+from edgek.api.pod import Pod
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.replication.backlog import Behind
 from edgek.errors import BadRequest, Unavailable
@@ -189,3 +190,15 @@ async def test_a_damaged_tree_is_given_up_so_that_an_upload_mends_it(started, fo
 
         await lab.upload(server, folder)
         assert listing_of(await ensure(bench, digest)).digest == digest
+
+
+async def test_a_damaged_tree_stays_under_a_pod_that_the_store_has_lost(started, folder):
+    async with started() as (lab, server, bench):
+        digest = await lab.upload(server, folder)
+        os.truncate(await ensure(server, digest) / "data", MB)
+        lab.running.append(Pod())
+        for _ in range(2):
+            with pytest.raises(Unavailable, match="'data' changed"):
+                await ensure(bench, digest)
+
+        assert digests(server) == {digest}
