@@ -574,9 +574,9 @@ class _PodManager:
         for resource, asked in demand(pod).items():
             left = here.left(resource)
             if asked > max(0, left):
-                message = (
-                    f"the pod requests {asked} of {resource}, but this node has {max(0, left)} left"
-                )
+                unit = "m" if resource == "cpu" else ""
+                has = f"this node has {max(0, left)}{unit} left"
+                message = f"the pod requests {asked}{unit} of {resource}, but {has}"
                 return f"OutOf{resource}", message
         return None
 

@@ -20,9 +20,13 @@ class JobProgress(TypedDict):
     starting: int
     copying: int
     queued: int
+    delayed: int  # These have failed, and wait for their next try.
+    away: int  # Their only pods are on hosts that do not answer.
     failed: int
     unfinished: int  # The Job has ended before these could succeed or fail.
     hosts: list[str]  # of those that run
+    absences: list[str]  # why some are away, such as "bench1 is off"
+    lastTry: str  # how the latest pod of the delayed ones has failed, or ""
     failedIndexes: str  # the first few, such as "7, 13, 20-22 and 40 more"
     causes: list[str]  # lines that group the failed indexes
     results: ResultsPlace | None
@@ -36,7 +40,9 @@ def counts_of(progress: JobProgress, running: str = "running") -> str:
         running: progress["running"],
         "starting": progress["starting"],
         "copying results": progress["copying"],
+        f"held up ({', '.join(progress['absences'])})": progress["away"],
         "queued": progress["queued"],
+        "waiting to try again": progress["delayed"],
         "succeeded": progress["succeeded"],
         f"failed{named}": progress["failed"],
         "did not finish": progress["unfinished"],

@@ -162,6 +162,11 @@ def retry_in_s(record: JobRecord, now: float) -> float:
     return _backoff_left_s(record.backoff.failures, record.backoff.at, now)
 
 
+def index_retries_in_s(job: Job, snapshot: Snapshot, now: float) -> dict[int, float]:
+    """Return the seconds until each slot that has failed and has no pod may get one."""
+    return _Pass(job, snapshot, "", now).retries_in_s()
+
+
 def rejections(pods: Sequence[Pod], now: float) -> tuple[float, int]:
     """Return the seconds for which repeated rejections in a slot stop new pods, and their count."""
     rejected = list(filter(interruptions.was_rejected, pods))
@@ -430,19 +435,24 @@ class _Pass:
             self._create(slot)
 
     def _may_retry(self, slot: int) -> bool:
+        if left_s := self._retry_in_s(slot):
+            self.waits.append(left_s)
+        return not left_s
+
+    def retries_in_s(self) -> dict[int, float]:
+        free = _open_slots(self.job, self.record) & ~_as_mask(self._holders())
+        return {slot: self._retry_in_s(slot) for slot in self.record.failures if free >> slot & 1}
+
+    def _retry_in_s(self, slot: int) -> float:
         if self.spec.backoff_limit_per_index is None:
-            left_s = retry_in_s(self.record, self.now)
-        elif failures := self.record.failures.get(slot, 0):
+            return retry_in_s(self.record, self.now)
+        if failures := self.record.failures.get(slot, 0):
             index = LabelSelector(match_labels={COMPLETION_INDEX: str(slot)})
             found = _controlled(self.job, self.snapshot.list(Pod, self.job.key.namespace, index))
             own = filterfalse(self._is_excused, found)
             ends = map(podstate.ended_at, own)
-            left_s = _backoff_left_s(failures, max(ends, default=self.record.backoff.at), self.now)
-        else:
-            return True
-        if left_s:
-            self.waits.append(left_s)
-        return not left_s
+            return _backoff_left_s(failures, max(ends, default=self.record.backoff.at), self.now)
+        return 0.0
 
     def _create(self, slot: int) -> None:
         if interruptions.will_restart(slot, self.active, self.snapshot):

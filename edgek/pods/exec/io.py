@@ -16,7 +16,7 @@ import trio
 
 from edgek import syscalls
 from edgek.api.container import Container
-from edgek.api.kinds.pod_state import is_one_off, keeps_containers
+from edgek.api.kinds.pod_state import is_one_off, is_terminal, keeps_containers
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, Unavailable
@@ -316,6 +316,9 @@ class NodePodIO:
             return earlier[-1]
         if not kept and pod.metadata.deletion_timestamp is not None:
             raise NotFound(f"pod {pod.metadata.name} is being deleted: its logs are gone")
+        if not kept and is_terminal(pod):
+            why = pod.status.message or pod.status.reason or "no reason given"
+            raise BadRequest(f"pod {pod.metadata.name} has ended with no log of {container}: {why}")
         if not kept:
             waiting = status.state.waiting if status is not None else None
             why = (waiting.reason if waiting is not None else None) or "ContainerCreating"

@@ -75,7 +75,8 @@ class DeclaredInputs:
             from edgek.procedures.inputs import upload
 
             sent = upload.send(client, use.namespace, use.contents, self._reader.console)
-            amounts = f"{binary_size(sent.sent_bytes)} of {binary_size(sent.size_bytes)}"
+            part_bytes = min(sent.sent_bytes, sent.size_bytes)  # The listing is sent too.
+            amounts = f"{binary_size(part_bytes)} of {binary_size(sent.size_bytes)}"
             self._reader.console.note(f"{use.contents.shown}: sent {amounts} of inputs")
 
     def in_order(self, client: Client) -> Iterator[Doc]:

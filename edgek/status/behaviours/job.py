@@ -20,6 +20,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.jobs import ending, interruptions
 from edgek.controllers.jobs import job as controller
+from edgek.controllers.jobs.pods import slot_of
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
 from edgek.controllers.policies import is_lost
@@ -70,7 +71,7 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Ver
         return Verdict(SETTLING if pods else SETTLED, "suspended", since_s)
     if job.replaces_lost_pods():
         pods = [pod for pod in pods if not is_lost(pod, snapshot, now)]
-    if (bad := worst_pod(pods, snapshot, now)) is not None:
+    if (bad := worst_pod(pods, snapshot, now, rank=slot_of)) is not None:
         return evolve(bad[1], reason=f"{bad[0]}: {bad[1].reason}", topic="", quotes=(bad[0],))
     if len(pods) >= controller.wanted(job, record):
         return Verdict(SETTLED, f"running, {_progress(job)}", since_s)
@@ -80,8 +81,8 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Ver
     if left_s and count >= interrupted.OFTEN:
         find = "find that host with `edgek get pods -A -o wide`, and make room on it"
         return Verdict(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=find)
-    reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
-    return Verdict(SETTLING, reason, since_s)
+    reason = home.waiting(job, snapshot) or _retry(job, record, snapshot, now)
+    return Verdict(SETTLING, reason or "waiting to create pods", since_s)
 
 
 def _failed(
@@ -119,8 +120,9 @@ def _steps_after_failure(job: Job, snapshot: Snapshot) -> Steps:
 
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
     """Return the step that finds out why a Job has failed, and then takes the step `again`."""
-    admitted = [p for p in controller.pods_of(job, snapshot) if not interruptions.was_rejected(p)]
-    if failed := _last_failed(admitted):
+    if failed := _last_failed(controller.pods_of(job, snapshot)):
+        if error := failed_indexes.start_error(failed):
+            return Step(f"correct what keeps it from starting ({error})", then=again)
         logs = failed_indexes.logs_command(failed)
         return Step("read why with", logs, ", and correct that", then=again)
     return Step("correct what has made it fail", then=again)
@@ -128,7 +130,8 @@ def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
 
 def _last_failed(pods: list[Pod]) -> Pod | None:
     failed = (pod for pod in pods if pod.status.phase == podstate.FAILED)
-    return max(failed, key=failed_indexes.telling_order, default=None)
+    admitted = (pod for pod in failed if not interruptions.was_rejected(pod))
+    return max(admitted, key=failed_indexes.telling_order, default=None)
 
 
 def _progress(job: Job) -> str:
@@ -136,7 +139,11 @@ def _progress(job: Job) -> str:
     return f"{job.status.succeeded or 0} of {counted(total, 'completion')}"
 
 
-def _retry(record: JobRecord, now: float) -> str:
+def _retry(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> str:
+    if job.spec.backoff_limit_per_index is not None:
+        delays = controller.index_retries_in_s(job, snapshot, now).items()
+        left_s, index = min(((s, index) for index, s in delays if s), default=(0.0, 0))
+        return f"index {index} failed; its next try starts in {left_s:.0f}s" if left_s else ""
     left_s = controller.retry_in_s(record, now)
     return f"a pod failed; the next one starts in {left_s:.0f}s" if left_s else ""
 
@@ -151,7 +158,7 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     place = snapshot.derived(Queue).places.get(job.metadata.uid or "")
     is_bound = any(pod.spec.node_name for pod in pods if podstate.is_active(pod))
     state = f"waiting at place {place} in the queue" if place and not is_bound else "active"
-    progress = job_progress.counted(job, pods)
+    progress = job_progress.counted(job, pods, job_progress.absences(snapshot))
     if spec.is_indexed:
         total = f"{progress['total']} {'index' if progress['total'] == 1 else 'indexes'}"
         yield ": ".join(filter(None, (total, counts_of(progress))))
@@ -170,7 +177,7 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
         causes = (
             home.waiting(job, snapshot),
             refusal.message if refusal else "",
-            _retry(record, now),
+            _retry(job, record, snapshot, now),
             *reservations(job.metadata.uid or "", snapshot),
         )
         yield from filter(None, causes)
@@ -182,8 +189,8 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     if record.finished_at is not None and spec.ttl_seconds_after_finished is not None:
         left_s = record.finished_at + spec.ttl_seconds_after_finished - now
         yield f"it is deleted with its pods in {human(max(0.0, left_s))}"
-    unended = tuple(pod for pod in pods if not podstate.is_terminal(pod))
-    yield from waited_for(unended, snapshot, now, groups_alike=True)
+    unended = sorted((pod for pod in pods if not podstate.is_terminal(pod)), key=slot_of)
+    yield from waited_for(tuple(unended), snapshot, now, groups_alike=True)
 
 
 def _last_failure(pod: Pod) -> Iterator[str]:
@@ -191,7 +198,8 @@ def _last_failure(pod: Pod) -> Iterator[str]:
     exits = ", ".join(f"container {c.name}: {last_exit(c)}" for c in ended)
     message = "its Job has ended it" if ending.was_ended(pod) else pod.status.message
     yield f"Pod {pod.key.name} failed: {message or exits or pod.status.reason}"
-    yield f"to see its log: {command('logs', pod.key)}"
+    if not failed_indexes.start_error(pod):
+        yield f"to see its log: {command('logs', pod.key)}"
 
 
 def describe_settings(page: Page, spec: Document, titles: Mapping[str, str] = _SETTINGS) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from edgek.api import parsed_texts
 from edgek.api.kinds import pod_state as podstate
@@ -38,19 +38,21 @@ from edgek.util.humanize import counted
 
 
 def worst_pod(
-    pods: Iterable[Pod], snapshot: Snapshot, now: float
+    pods: Iterable[Pod], snapshot: Snapshot, now: float, rank: Callable[[Pod], int] = lambda _: 0
 ) -> tuple[ObjectKey, Verdict] | None:
-    """Return the least settled pod: Unsettled before Settling, then the longest in that state.
+    """Return the least settled pod: Unsettled before Settling, then the longest in that state,
+    then the first by `rank` and name.
 
     Last comes a pod that waits for a part-time host. It is given as Unsettled because of itself, so
     that an owner which passes that on waits for the same host."""
-    answers = [(pod.key, settled(pod, snapshot, now)) for pod in pods]
+    ranked = sorted(pods, key=lambda pod: (rank(pod), pod.key))
+    answers = [(pod.key, settled(pod, snapshot, now)) for pod in ranked]
     bad = [a for a in answers if a[1].state != SETTLED] or [
         (key, Verdict(UNSETTLED, its.reason, its.since_s, causes=(key,)))
         for key, its in answers
         if its.awaited_hosts
     ]
-    return min(bad, key=lambda a: (a[1].state != UNSETTLED, -a[1].since_s, a[0]), default=None)
+    return min(bad, key=lambda a: (a[1].state != UNSETTLED, -a[1].since_s), default=None)
 
 
 def because_of(key: ObjectKey, verdict: Verdict, snapshot: Snapshot) -> Verdict:

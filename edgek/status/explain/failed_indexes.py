@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import islice
 
 from edgek.api import indexset
@@ -14,6 +14,7 @@ from edgek.api.remedies.steps import Command
 from edgek.controllers.jobs import ending, interruptions, retries
 from edgek.controllers.jobs.pods import slot_of
 from edgek.controllers.jobs.records import JobRecord
+from edgek.controllers.start_errors import MESSAGE_CHARS_MAX
 from edgek.util.classes import frozen
 from edgek.util.humanize import abridged, first_few
 
@@ -61,6 +62,15 @@ def _last_failed(pods: Iterable[Pod]) -> dict[int, Pod]:
     return {slot_of(pod): pod for pod in sorted(admitted, key=telling_order)}
 
 
+def last_try(job: Job, pods: Iterable[Pod], slots: Container[int]) -> str:
+    """Say how the latest pod of these slots has failed."""
+    own = (pod for slot, pod in _last_failed(pods).items() if slot in slots)
+    if (pod := max(own, key=telling_order, default=None)) is None:
+        return ""
+    which = f" of index {slot_of(pod)}" if job.spec.is_indexed else ""
+    return f"the last try{which} {_cause(pod)}: {start_error(pod) or logs_command(pod)}"
+
+
 def telling_order(pod: Pod) -> tuple[bool, float]:
     """A pod that has failed by itself says more than one that its Job has ended."""
     return not ending.was_ended(pod), podstate.ended_at(pod)
@@ -72,12 +82,24 @@ def _cause(pod: Pod) -> str:
         return "ran longer than the pod's activeDeadlineSeconds"
     if podstate.is_evicted(pod):
         return "ended in an eviction"
-    statuses = podstate.container_statuses(pod)
+    first = _first_exit(pod)
+    return _of_exit(first) if first else "failed"
+
+
+def start_error(pod: Pod) -> str:
+    """Return the runtime's error if the pod failed because it could not start. No log has that."""
+    end = _first_exit(pod)
+    if end is None or end.reason != "StartError":
+        return ""
+    return abridged(" ".join((end.message or "no reason given").split()), MESSAGE_CHARS_MAX)
+
+
+def _first_exit(pod: Pod) -> ContainerStateTerminated | None:
+    was_ended, statuses = ending.was_ended(pod), podstate.container_statuses(pod)
     states = (status.last_state if was_ended else status.state for status in statuses)
     ends = [state.terminated for state in states if state.terminated and state.terminated.exit_code]
     # The others may have been stopped because of the first.
-    first = min(ends, key=lambda end: (end.finished_at is None, end.finished_at), default=None)
-    return _of_exit(first) if first else "failed"
+    return min(ends, key=lambda end: (end.finished_at is None, end.finished_at), default=None)
 
 
 def _of_exit(end: ContainerStateTerminated) -> str:
@@ -107,7 +129,8 @@ def lines(job: Job, groups: list[FailedGroup]) -> Iterator[str]:
     for group in groups[:GROUPS_SHOWN]:
         count = group.indexes.bit_count()
         line = f"{'index' if count == 1 else 'indexes'} {named(group.indexes)} {group.cause}"
-        yield f"{line}: {logs_command(group.example)}" if group.example else line
+        pod = group.example
+        yield f"{line}: {start_error(pod) or logs_command(pod)}" if pod else line
         if job.spec.each and count <= ARGUMENTS_SHOWN:
             for index in indexset.members(group.indexes):
                 yield f"  {index}: {abridged(job.spec.each[index], ARGUMENTS_CHARS_MAX)}"

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from edgek.api import results
 from edgek.api.answers.jobs import JobProgress
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job, indexes_of
 from edgek.api.pod import Pod
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.jobs import job as controller
 from edgek.controllers.jobs.pods import slot_of
@@ -17,14 +18,20 @@ from edgek.status.explain import failed_indexes, failed_jobs
 
 
 def of(job: Job, snapshot: Snapshot) -> JobProgress:
-    progress = counted(job, controller.pods_of(job, snapshot))
+    progress = counted(job, controller.pods_of(job, snapshot), absences(snapshot))
     if progress["failure"]:
         progress["retry"] = failed_jobs.retry_command(job, snapshot).argv()
     return progress
 
 
-def counted(job: Job, pods: Sequence[Pod]) -> JobProgress:
-    """Return all that follows from the Job and its own pods."""
+def absences(snapshot: Snapshot) -> dict[str, str]:
+    """Return a sentence for each host that does not answer."""
+    off, away = part_time.absent(snapshot), snapshot.presence.away
+    return {host: f"{host} is {'off' if host in off else 'unreachable'}" for host in away}
+
+
+def counted(job: Job, pods: Sequence[Pod], absent: Mapping[str, str]) -> JobProgress:
+    """Return all that follows from the Job, its own pods and the `absences`."""
     record, spec = JobRecord.of(job), job.spec
     is_work_queue = spec.completions is None
     total = job.desired() if is_work_queue else indexes_of(spec).bit_count()
@@ -32,11 +39,16 @@ def counted(job: Job, pods: Sequence[Pod]) -> JobProgress:
     groups = failed_indexes.groups_of(job, pods)
     failed = sum(group.indexes for group in groups) & ~succeeded
     ended = succeeded | failed
-    holders = {slot_of(pod): pod for pod in pods if _is_on_a_host(pod)}
-    bound = [pod for slot, pod in holders.items() if not ended >> slot & 1]
+    active = [pod for pod in pods if podstate.is_active(pod) and not ended >> slot_of(pod) & 1]
+    present = [pod for pod in active if pod.spec.node_name not in absent]
+    bound = {slot_of(pod): pod for pod in present if _is_on_a_host(pod)}.values()
+    held = set(map(slot_of, present))
+    away = {slot_of(pod): pod.spec.node_name or "" for pod in active if slot_of(pod) not in held}
+    waiting = {slot for slot in record.failures if not ended >> slot & 1} - held - away.keys()
     copying = sum(map(results.is_copying, bound))
     running = [p for p in bound if p.status.phase == podstate.RUNNING and not results.is_copying(p)]
     left = max(0, total - ended.bit_count() - len(bound))
+    delayed = 0 if spec.suspend else min(len(waiting), max(0, left - len(away)))
     verdict, declared = record.verdict, spec.template.spec.results
     ends = (c.type for c in job.status.conditions if c.type in ("Complete", "Failed"))
     progress: JobProgress = {
@@ -48,10 +60,14 @@ def counted(job: Job, pods: Sequence[Pod]) -> JobProgress:
         "running": len(running),
         "starting": len(bound) - len(running) - copying,
         "copying": copying,
-        "queued": 0 if verdict else left,
+        "queued": 0 if verdict else max(0, left - len(away) - delayed),
+        "delayed": 0 if verdict else delayed,
+        "away": 0 if verdict else len(away),
         "failed": failed.bit_count(),
         "unfinished": left if verdict else 0,
         "hosts": sorted({pod.spec.node_name or "" for pod in running}),
+        "absences": [absent[host] for host in sorted(set(away.values()))],
+        "lastTry": failed_indexes.last_try(job, pods, waiting) if delayed and not verdict else "",
         "failedIndexes": failed_indexes.named(failed) if spec.is_indexed and failed else "",
         "causes": list(failed_indexes.lines(job, groups)) if spec.is_indexed else [],
         "results": None,
@@ -63,8 +79,8 @@ def counted(job: Job, pods: Sequence[Pod]) -> JobProgress:
 
 
 def _is_on_a_host(pod: Pod) -> bool:
-    """The index of a pod on an unreachable host counts as queued."""
-    if not (podstate.is_active(pod) and pod.spec.node_name):
+    """A client knows of an unreachable host only from its pods' condition."""
+    if not pod.spec.node_name:
         return False
     ready = podstate.ready_condition(pod)
     return ready is None or ready.status != "Unknown"

@@ -10,6 +10,8 @@ from edgek.api import results
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
+from edgek.cli.objects.creating.job_options import Inputs, require_replaced
+from edgek.client.failure import Failure
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.jobs import job as controller
 from edgek.controllers.jobs.pods import slot_of
@@ -75,6 +77,15 @@ async def test_retries_run_only_what_is_left_into_the_same_folder(edgek):
     assert [slot_of(pod) for pod in await finish(edgek, "fit-retry-2")] == [3]
     await edgek("retry", "job/fit")
     assert len(edgek.world.store.list("Job").docs) == 3
+
+
+def test_a_retry_refuses_a_new_folder_that_leaves_the_old_inputs():
+    inputs = {"name": "inputs", "inputs": {"digest": "sha256:" + "1" * 64}}
+    pod = {"volumes": [inputs], "containers": [{"volumeMounts": [{"name": "inputs"}]}]}
+    pod["containers"][0]["volumeMounts"][0]["mountPath"] = "/in"
+    with pytest.raises(Failure, match="has its inputs in /in, not in /inn"):
+        require_replaced(pod, [Inputs(".", "/inn")])
+    require_replaced(pod, [Inputs(".", "/in"), Inputs(".", "/more")])
 
 
 async def test_two_people_who_retry_at_once_make_one_job(edgek):

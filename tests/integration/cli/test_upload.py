@@ -126,7 +126,7 @@ def script_of(edgek, namespace="default"):
 async def test_an_editor_applies_a_job_with_inputs_and_cannot_change_them(edgek):
     await edgek("create", "namespace", "shop")
     editor = ("--kubeconfig", await create(edgek, "ed", "--role=edit", "-n", "shop"))
-    assert "of 5 B of inputs" in await edgek(*editor, "apply", "-f", edgek.file)
+    assert "sent 5 B of 5 B of inputs" in await edgek(*editor, "apply", "-f", edgek.file)
     assert script_of(edgek, "shop") == "first"
     again = await edgek(*editor, "apply", "-f", edgek.file)
     assert "sent 0 B of 5 B" in again

@@ -710,6 +710,9 @@ async def test_room_that_two_hosts_gave_away_is_given_once(tmp_path, autojump_cl
         await rig.until_phase("second", "Failed")
         assert rig.status("second").reason == "OutOfmemory"
         assert rig.status("first").phase == "Running"
+        rig.create(pod_document("third", container={"resources": {"requests": {"cpu": "2"}}}))
+        await rig.until_phase("third", "Failed")
+        assert rig.status("third").message.endswith("2000m of cpu, but this node has 1000m left")
 
 
 async def test_logs_of_more_than_two_attempts_are_not_kept(tmp_path, autojump_clock):

@@ -75,7 +75,7 @@ def _count(client: Client, job: Job) -> JobProgress:
     from edgek.status.explain import job_progress
 
     doc = client.get(kinds.find("jobs").path(job.key.namespace, job.key.name))
-    return job_progress.counted(codec.structure_as(Job, doc), _pods(client, job))
+    return job_progress.counted(codec.structure_as(Job, doc), _pods(client, job), {})
 
 
 def _print_log(client: Client, pod: Pod, printed: Printed, console: Terminal) -> None:
@@ -105,11 +105,15 @@ def _progress(key: ObjectKey, now: JobProgress, why: Doc, *, is_live: bool) -> l
         lines.append(one_line(f"{key.name}: {ahead}"))
     if now["failure"]:  # The rest is said at the end.
         return lines
+    if now["lastTry"]:
+        lines.append(one_line(f"{key.name}: {now['lastTry']}"))
     if is_live:  # A pipe gets them once, at the end.
         lines += (f"  {one_line(line)}" for line in now["causes"])
     lines += cause_lines(why["causes"])
     # A change in progress may count seconds down, which would flood a pipe.
-    told = ("Settled", "Settling") if is_live else ("Settled",)
+    told = ["Settling"] if is_live else []
+    if (now["queued"] or now["away"]) and not (now["starting"] or now["copying"]):
+        told.append("Settled")  # Otherwise its reason only repeats the counts.
     if not now["running"] and why["settled"]["state"] in told:
         lines.append(one_line(f"{key.name}: {why['settled']['reason']}"))
     return lines

@@ -60,6 +60,17 @@ def parse_inputs(words: Sequence[str]) -> list[Inputs]:
     return found
 
 
+def require_replaced(pod: Doc, inputs: Sequence[Inputs]) -> None:
+    """Raise Failure if a new folder is given while old inputs stay, as after a typing error."""
+    names = {volume["name"] for volume in pod.get("volumes", []) if "inputs" in volume}
+    mounts = pod["containers"][0].get("volumeMounts", [])
+    old = {posixpath.normpath(it["mountPath"]) for it in mounts if it["name"] in names}
+    given = {it.mount_path for it in inputs}
+    if (new := sorted(given - old)) and (kept := sorted(old - given)):
+        message = f"--inputs: the Job has its inputs in {', '.join(kept)}, not in {new[0]}"
+        raise Failure(message, f"use SRC={kept[0]}; to add a folder, give the Job's own ones too")
+
+
 def pairs(option: str, form: str, texts: Sequence[str]) -> dict[str, str]:
     """Read lists such as a=1,b=2. Raises Failure."""
     return dict(_pair(option, form, item) for text in texts for item in text.split(","))

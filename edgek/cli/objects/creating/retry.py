@@ -70,6 +70,7 @@ def retry(
     doc = codec.unstructure(new)
     doc.pop("status", None)
     pod = doc["spec"]["template"]["spec"]
+    job_options.require_replaced(pod, sources)
     job_options.change_pod(pod, requests=requests, env=env)
     if image is not None:
         pod["containers"][0]["image"] = image

@@ -4,7 +4,7 @@ import os
 
 import pytest
 import trio
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.api.container import Container
 from edgek.api.meta import ObjectMeta
@@ -101,6 +101,12 @@ async def test_a_container_that_waits_has_no_log_yet_and_says_why(io):
         await read(io, pod(ContainerStatus(name="web", state=waiting)))
     with pytest.raises(BadRequest, match="waiting to start: ContainerCreating"):
         await read(io, pod())
+
+
+async def test_a_rejected_pod_is_not_said_to_wait(io):
+    status = evolve(pod().status, phase="Failed", message="Pod was rejected: no room")
+    with pytest.raises(BadRequest, match="has ended with no log of web: Pod was rejected: no room"):
+        await read(io, evolve(pod(), status=status))
 
 
 async def test_following_what_does_not_run_ends_at_once(io, tmp_path):

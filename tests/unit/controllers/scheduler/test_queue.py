@@ -360,3 +360,6 @@ def test_a_sweep_starts_in_the_order_of_its_indexes_and_says_that_it_runs(bench)
     assert sorted(pod.key.name.split("-")[1] for pod in started) == ["0", "1", "2", "3"]
     (cause,) = causes(bench)
     assert "the Job runs 4 pods, and its next one waits its turn" in cause.reason
+    fit = bench.snapshot.get(Job, "default", "fit")
+    assert "/fit-4-" in registry.settled(fit, bench.snapshot, bench.now).reason
+    assert "waiting for Pod fit-4-" in "".join(registry.explain(fit, bench.snapshot, bench.now))

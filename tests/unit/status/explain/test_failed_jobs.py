@@ -3,10 +3,14 @@
 import json
 
 import pytest
+from attrs import evolve
 
 from edgek.api import codec
+from edgek.api.answers.jobs import counts_of
 from edgek.api.kinds.job import Job
+from edgek.api.pod import ContainerState, ContainerStateTerminated, ContainerStatus
 from edgek.api.remedies.steps import edgek
+from edgek.cli.objects.creating.job_follow import _progress
 from edgek.cluster.store.api import Create
 from edgek.controllers.jobs import retries
 from edgek.controllers.jobs.pods import slot_of
@@ -93,6 +97,64 @@ def test_pods_that_wait_for_the_same_reason_share_a_line():
     (line,) = (line for line in why(bench) if line.startswith(("waiting for", "and for")))
 
     assert " and 29 more: " in line
+
+
+def test_the_delay_of_an_index_is_its_own():
+    bench = sweep(dict.fromkeys((2, 4, 6), 3), backoffLimitPerIndex=2)
+
+    assert verdict(bench).reason == "index 2 failed; its next try starts in 10s"
+    assert why(bench)[0] == "12 indexes: 3 waiting to try again, 9 succeeded"
+    bench.advance(11)
+    bench.run_all()
+    assert why(bench)[0] == "12 indexes: 3 running, 9 succeeded"
+    assert not any("starts in" in line for line in why(bench))
+
+
+def test_follow_says_how_the_last_try_failed_and_does_not_repeat_its_counts():
+    def shown(reason):
+        job, answer = job_of(bench), {"causes": [], "settled": {"state": SETTLED, "reason": reason}}
+        return _progress(job.key, job_progress.of(job, bench.snapshot), answer, is_live=False)
+
+    bench = running()
+    (pod,) = active(bench)
+    bench._status(pod, ready=False, phase="Pending")
+    assert shown("running, 0 of 1 completion") == ["work: 1 starting"]
+    end(bench, *active(bench), 3)
+    assert shown("") == [
+        "work: 1 waiting to try again",
+        f"work: the last try exited with code 3: edgek logs {pod.key.name}",
+    ]
+
+
+def test_an_index_on_an_absent_host_does_not_count_as_running():
+    bench = running(each=EACH, parallelism=2)
+    here, there = active(bench)
+    there = evolve(there, spec=evolve(there.spec, node_name="n3"))
+
+    progress = job_progress.counted(job_of(bench), [here, there], {"n3": "n3 is off"})
+
+    assert counts_of(progress) == "1 running, 1 held up (n3 is off), 10 queued"
+    assert "n3" not in progress["hosts"]
+
+
+def test_a_rejected_pod_is_no_failure_and_has_no_log():
+    bench = running(each=EACH)
+    bench._status(*active(bench), ready=False, phase="Failed", reason="OutOfcpu", start_time=None)
+    bench.run_all()
+
+    assert not any("failed" in line or "logs" in line for line in why(bench))
+
+
+@pytest.mark.parametrize("spec", [{"each": ["a"], "backoffLimitPerIndex": 0}, {"backoffLimit": 0}])
+def test_a_start_error_is_quoted_in_place_of_an_empty_log(spec):
+    bench = running(**spec)
+    ended = ContainerStateTerminated(exit_code=128, reason="StartError", message="crun: denied")
+    container = ContainerStatus(name="c", state=ContainerState(terminated=ended))
+    bench._status(*active(bench), ready=False, phase="Failed", container_statuses=(container,))
+    bench.run_all()
+
+    assert "crun: denied" in "".join(why(bench))
+    assert "logs" not in f"{why(bench)} {verdict(bench).steps}"
 
 
 def test_a_long_list_of_indexes_is_cut():

@@ -5,7 +5,8 @@ export function JobProgress({ namespace, why: { progress, queue } }) {
   const { total, succeeded, running, starting, copying, queued, failed, unfinished, failedIndexes, results } = progress;
   const counts = [
     ["Succeeded", `${succeeded} of ${total}`], ["Running", `${running}`], ["Starting", starting], ["Copying results", copying],
-    ["Queued", `${queued}`], ["Failed", failedIndexes ? `${failed} (${failedIndexes})` : `${failed}`], ["Did not finish", unfinished],
+    ["Held up", progress.away && `${progress.away} (${progress.absences.join(", ")})`], ["Queued", `${queued}`],
+    ["Waiting to try again", progress.delayed], ["Failed", failedIndexes ? `${failed} (${failedIndexes})` : `${failed}`], ["Did not finish", unfinished],
   ];
   const shares = [["ok", succeeded], ["bad", failed], ["", running + starting + copying]];
   const lines = [queue, ...progress.causes].filter(Boolean);
