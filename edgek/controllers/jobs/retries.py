@@ -32,6 +32,11 @@ def first_name(job: Job) -> str:
     return job.spec.retry.of if job.spec.retry else job.metadata.name
 
 
+def made_again(job: Job) -> str:
+    """Say how a Job that was made by hand comes back with other settings once it is deleted."""
+    return "repeat the retry" if job.spec.retry else "create or apply it again"
+
+
 def attempts(job: Job, jobs: Iterable[Job]) -> list[Job]:
     """Return the first Job and its retries, as far as they exist. `job` is one of them."""
     name, folder = first_name(job), job_folder(job)

@@ -240,8 +240,8 @@ def _advice(
     waits = state.waiting.reason if state.waiting is not None else ""
     if waits in NO_IMAGE and (spec.image or "").startswith(LOCAL_IMAGE):
         yield (
-            f"{spec.image} is not in any registry: copy it to the node with `edgek image push` "
-            "or `edgek image import`"
+            f"{spec.image} is not in any registry: `edgek image ls` lists the cluster's images, "
+            "and an administrator adds one with `edgek image push` or `edgek image import`"
         )
 
 

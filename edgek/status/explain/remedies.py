@@ -14,6 +14,7 @@ from edgek.api.core import ConfigMap, Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.hostports import host_ports, taken
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.meta import Condition, ObjectKey
@@ -33,6 +34,7 @@ from edgek.controllers import start_errors
 from edgek.controllers.claims.matching import why_unmatched
 from edgek.controllers.claims.problems import why_unusable
 from edgek.controllers.findings import top_workload
+from edgek.controllers.jobs import retries
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.scheduling.filters import condition_taints, refusals
@@ -42,7 +44,7 @@ from edgek.controllers.settled import UNSETTLED, Verdict
 from edgek.controllers.workloads.moves import by_hand
 from edgek.host.runtime import image_names, pull_advice
 from edgek.projects import wording
-from edgek.status.explain import owners
+from edgek.status.explain import failed_jobs, owners
 from edgek.status.explain.volumes import volume_moves
 from edgek.util.humanize import binary_size, cores
 
@@ -122,9 +124,16 @@ def change(what: str, pod: Pod, snapshot: Snapshot) -> Step:
     if ref is not None and ref.kind == "CronJob":  # The Job keeps the template that it has.
         edit = command("edit", ObjectKey(ref.kind, pod.key.namespace, ref.name))
         return Step(f"{what}:", edit, ", then delete its running Job")
+    if job := _job_by_hand(pod, snapshot):
+        return Step(f"{what}:", command("delete", job.key), f", then {retries.made_again(job)}")
     if top is None or top.KIND == "Job":  # Their specs are immutable.
         return Step(f"{what}:", command("delete", (top or pod).key), ", then apply it again")
     return wording.edit(what, top)
+
+
+def _job_by_hand(pod: Pod, snapshot: Snapshot) -> Job | None:
+    top = top_workload(pod, snapshot)
+    return top if isinstance(top, Job) and failed_jobs.is_made_by_hand(top, snapshot) else None
 
 
 def restart(pod: Pod, snapshot: Snapshot) -> Command:
@@ -307,6 +316,8 @@ def _of_image(pod: Pod, image: str, state: ContainerStateWaiting, snapshot: Snap
         registry = image_names.full(image).partition("/")[0]
         log_in = login(registry, pod.metadata, pull_secret_names(pod, snapshot))
         steps = pull_advice.steps(image, state.facts, edit, host=host, login=log_in)
+    if _job_by_hand(pod, snapshot):
+        steps = _for_an_editor(steps, edit(pull_advice.CORRECT_NAME), pod)
     node, built = snapshot.get(Node, "", host), built_for(image, snapshot)
     if node is None or suits(architecture(node), built):
         return steps
@@ -314,6 +325,21 @@ def _of_image(pod: Pod, image: str, state: ContainerStateWaiting, snapshot: Snap
         steps = (Step(by_hand(pod, snapshot)), *steps)
     only = f"it is only for {' and '.join(sorted(built))}, so"
     return evolve(steps[0], sentence=f"{only} {steps[0].sentence}"), *steps[1:]
+
+
+def _for_an_editor(steps: Steps, correct: Step, pod: Pod) -> Steps:
+    """Whoever has made a Job may list images, but need not have the right to add one."""
+    listing = edgek("image", "ls", *namespace_words(pod.key))
+
+    def reworded(step: Step) -> Step:
+        if step == correct:
+            return Step("see the cluster's images with", listing, then=correct)
+        if step.command.words[:2] == ("edgek", "image"):
+            who = "as an administrator"
+            return evolve(step, condition=", ".join(filter(None, (step.condition, who))))
+        return step
+
+    return tuple(map(reworded, steps))
 
 
 def of_failed_pull(pod: Pod, image: str, message: str, correct: Step) -> Steps:

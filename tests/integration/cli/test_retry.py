@@ -88,6 +88,20 @@ def test_a_retry_refuses_a_new_folder_that_leaves_the_old_inputs():
     require_replaced(pod, [Inputs(".", "/in"), Inputs(".", "/more")])
 
 
+async def test_the_refusal_for_a_job_that_cannot_start_names_a_way_on(edgek):
+    await edgek(*CREATE)
+    said = " ".join((await edgek("retry", "job/fit", "--image", "lab/fit:4", code=1)).split())
+    assert "run `edgek delete job/fit`, then create or apply it again" in said
+
+    await finish(edgek, "fit", (0,))
+    await edgek("retry", "job/fit", "--image", "lab/fti:4")
+    said = " ".join((await edgek("retry", "job/fit", "--image", "lab/fit:4", code=1)).split())
+    assert "run `edgek delete job/fit-retry-1`, then repeat the retry" in said
+    await edgek("delete", "job/fit-retry-1")
+    await edgek("retry", "job/fit", "--image", "lab/fit:4")
+    assert job_of(edgek, "fit-retry-1").spec.template.spec.containers[0].image == "lab/fit:4"
+
+
 async def test_two_people_who_retry_at_once_make_one_job(edgek):
     await edgek(*CREATE)
     await finish(edgek, "fit", (0,))

@@ -61,8 +61,7 @@ def retry(
     indexes, busy = retries.due(job, jobs, pods), _busy(job, jobs, pods)
     console = Terminal()
     if not indexes and busy:
-        why = command("why", busy[-1][0].key)
-        raise Failure(f"nothing to retry yet: {_told(busy)}", f"see how far it is: {why}")
+        raise Failure(f"nothing to retry yet: {_told(busy)}", _way_on(busy[-1][0]))
     if not indexes:
         console.note(f"{name}: nothing to retry, because all of it has succeeded.")
         return
@@ -104,6 +103,15 @@ def _busy(job: Job, jobs: Sequence[Job], pods: Sequence[Pod]) -> list[tuple[Job,
 
 def _told(busy: Sequence[tuple[Job, int]]) -> str:
     return "; ".join(f"job/{it.key.name} still works on {_what(it, mask)}" for it, mask in busy)
+
+
+def _way_on(job: Job) -> str:
+    """A Job with a mistyped image or request never fails, so it is never due for a retry."""
+    why, delete = command("why", job.key), command("delete", job.key)
+    return (
+        f"see how far it is with `{why}`; if it cannot start, as with a wrong image or request, "
+        f"run `{delete}`, then {retries.made_again(job)} with the correction"
+    )
 
 
 def _what(job: Job, indexes: int) -> str:
