@@ -1,7 +1,8 @@
 """Tells the interruptions of a Job's pods from their failures. The functions are pure.
 
-A pod that a part-time host has cut off, or that had already been replaced, counts towards neither
-the Job's limits nor its delay. A Job with a limit of 0 or a podFailurePolicy counts every pod.
+A pod that a part-time host has cut off, that a drain has evicted, or that had already been
+replaced, counts towards neither the Job's limits nor its delay. A Job with a limit of 0 or a
+podFailurePolicy counts every pod.
 
 With `restartPolicy: OnFailure` the restarts count instead. A status explains only the last one, so
 those that a part-time host has caused are noted on the pod.
@@ -19,6 +20,7 @@ from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.findings import NOT_A_CRASH
 from edgek.controllers.jobs.pods import slot_of
+from edgek.controllers.runtime.disruptions import DISRUPTED, EVICTED
 
 RESTARTS = "edgek.dev/uncounted-restarts"  # an annotation, with words such as "CONTAINER/2"
 
@@ -40,6 +42,10 @@ def was_cut_off(pod: Pod, snapshot: Snapshot) -> bool:
     is_stopped = any(end.reason in NOT_A_CRASH for end in ends)
     has_failed = any(end.exit_code and end.reason not in NOT_A_CRASH for end in ends)
     return is_stopped and not has_failed and is_on_part_time_host(pod, snapshot)
+
+
+def was_drained(pod: Pod) -> bool:
+    return pod.metadata.annotations.get(DISRUPTED) == EVICTED
 
 
 def was_rejected(pod: Pod) -> bool:

@@ -259,7 +259,8 @@ class _Pass:
             self.record = evolve(self.record, verdict=verdict)
 
     def _is_excused(self, pod: Pod) -> bool:
-        is_interrupted = pod.key in self._replaced or interruptions.was_cut_off(pod, self.snapshot)
+        is_stopped = interruptions.was_drained(pod) or interruptions.was_cut_off(pod, self.snapshot)
+        is_interrupted = is_stopped or pod.key in self._replaced
         is_rejected = interruptions.was_rejected(pod)
         return is_rejected or (is_interrupted and interruptions.are_excused(self.job))
 

@@ -12,6 +12,7 @@ from edgek.controllers.runtime.writes import delete, edit, with_annotations
 
 TRACKING = "edgek.dev/job-tracking"  # a finalizer that keeps a pod until its Job has counted it
 DISRUPTED = "edgek.dev/disruption-target"
+EVICTED = "EvictionByEvictionAPI"  # its value after a drain
 
 
 def disrupt(pod: Pod, reason: str, deletion: Write | None = None) -> tuple[Write, ...]:

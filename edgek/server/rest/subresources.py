@@ -9,6 +9,7 @@ from edgek.api import codec
 from edgek.api.decoding.decode import invalid, oversized
 from edgek.api.decoding.validation import REPLICAS_MAX, replicas_max
 from edgek.api.kinds.namespace import NamespaceSpec
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.meta import LabelSelector
 from edgek.api.pod import Pod
 from edgek.api.presentation import as_stored, present
@@ -16,7 +17,7 @@ from edgek.api.selectors import selector_text
 from edgek.cluster.store.api import Document, PutStatus, Replace, Scale, Write
 from edgek.controllers.disruption import may_evict
 from edgek.controllers.lifecycle.namespace import FINALIZER
-from edgek.controllers.runtime.disruptions import disrupt
+from edgek.controllers.runtime.disruptions import EVICTED, disrupt
 from edgek.controllers.runtime.writes import revision
 from edgek.errors import BadRequest, BudgetsOverlap, BudgetSpent, Conflict, FieldError, Invalid
 from edgek.server import statuses
@@ -155,7 +156,8 @@ async def evict(context: Context, route: ApiRoute, request: Request) -> Reply:
         spent = _spent_budget(context, pod)
         if dry_run(request) or options.dry_run:
             return Reply.json({**statuses.success(), "code": 201}, 201)
-        deletion = disrupt(pod, "EvictionByEvictionAPI", options.write(key_of(route), doc))
+        write = options.write(key_of(route), doc)
+        deletion = (write,) if is_terminal(pod) else disrupt(pod, EVICTED, write)
         try:
             await commit_edit(context, [*spent, *deletion])
         except Conflict:  # another eviction spent it: count again

@@ -15,7 +15,9 @@ from edgek.api.pod import (
     ContainerStatus,
 )
 from edgek.cluster.store.api import Bind, PutStatus
+from edgek.controllers.jobs.pods import earlier_failures
 from edgek.controllers.jobs.records import JobRecord
+from edgek.controllers.runtime.disruptions import EVICTED, disrupt
 from edgek.status.behaviours.registry import settled
 from tests.support.benches.clusterkit import Cluster
 from tests.support.objects.jobkit import (
@@ -100,6 +102,36 @@ def test_a_pod_that_is_cut_off_counts_if_one_of_its_containers_had_failed(code, 
         cluster._status(pod, ready=False, phase="Failed", container_statuses=(early, cut_off))
     end_all(cluster, (), 0)
     assert job_of(cluster).status.failed == failed
+
+
+def evict_all(cluster, reason):
+    cluster.commit(*(write for pod in active(cluster) for write in disrupt(pod, reason)))
+    cluster.everybody()
+    cluster.run_all()
+
+
+@pytest.mark.parametrize("limits", [{}, {"backoffLimitPerIndex": 1}])
+def test_a_drain_costs_neither_a_retry_nor_a_delay(limits):
+    cluster = started_on_n2(lab("false"), **INDEXED, **limits)
+    for _ in range(3):
+        evict_all(cluster, EVICTED)
+        assert (len(active(cluster)), job_of(cluster).status.failed) == (8, None)
+    assert set(map(earlier_failures, active(cluster))) == {0}
+
+
+@pytest.mark.parametrize(
+    ("spec", "reason"),
+    [
+        ({"backoffLimit": 0}, EVICTED),
+        ({"backoffLimitPerIndex": 0}, EVICTED),
+        ({"podFailurePolicy": POLICY}, EVICTED),
+        ({}, "PreemptionByScheduler"),
+    ],
+)
+def test_other_evictions_count(spec, reason):
+    cluster = started_on_n2(lab("false"), **INDEXED, **spec)
+    evict_all(cluster, reason)
+    assert job_of(cluster).status.failed == 8
 
 
 def test_an_earlier_failure_of_an_index_delays_no_pod_after_an_interruption():
