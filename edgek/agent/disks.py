@@ -14,6 +14,7 @@ from edgek.api.kinds.node import (
     USED_BY_CLAIM,
     USED_BY_HOST,
     USED_BY_IMAGES,
+    USED_BY_INPUTS,
     USED_BY_PODS,
     USER,
 )
@@ -90,6 +91,8 @@ class Disks:
             for key, size in (await self._pods.written_bytes()).items():
                 name = f"{key.namespace}/{key.name}"
                 users.append(_User(size, f"pod {name}", USED_BY_PODS, name))
+        if lack.path == self._config.state_dir:
+            users.append(_User(await self._inputs_bytes(), "inputs of Jobs", USED_BY_INPUTS))
         rest = lack.room.size - lack.room.free - sum(user.size for user in users)
         users.append(_User(rest, "other files", USED_BY_HOST))
         largest = sorted((user for user in users if user.size > 0), reverse=True)[:NAMED_MAX]
@@ -97,6 +100,13 @@ class Disks:
             return "", {}
         named = ", ".join(f"{user.text} ({binary_size(user.size)})" for user in largest)
         return f"The largest users: {named}", {USED_BY: largest[0].kind, USER: largest[0].name}
+
+    async def _inputs_bytes(self) -> int:
+        # An idle agent does not need their memory.
+        from edgek.storage.context import INPUTS_DIRECTORY
+        from edgek.storage.inputs.on_disk import used_bytes
+
+        return await trio.to_thread.run_sync(used_bytes, self._config.state_dir / INPUTS_DIRECTORY)
 
     def _claims(self, directory: Path) -> Iterator[_User]:
         snapshot = self._cache.snapshot

@@ -35,6 +35,7 @@ DISKS_HAVE_ROOM = "DisksHaveRoom"  # only while a disk that pods or the agent wr
 # is that pod or claim as NAMESPACE/NAME. PATH is a directory on the disk.
 USED_BY, USER, PATH, LACKS = "usedBy", "user", "path", "lacks"
 USED_BY_PODS, USED_BY_CLAIM, USED_BY_IMAGES, USED_BY_HOST = "Pods", "Claim", "Images", "Host"
+USED_BY_INPUTS = "Inputs"
 LACKS_BYTES, LACKS_INODES = "Bytes", "Inodes"
 # Only while Docker runs a container of an adopted project. Its fact PROJECTS has their names.
 OLD_CONTAINERS_STOPPED, PROJECTS = "OldContainersStopped", "projects"

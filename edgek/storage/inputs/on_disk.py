@@ -14,6 +14,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from edgek.storage.inputs import listing
@@ -50,6 +51,17 @@ def arrived_at(tree: Path) -> float:
     """Return when a tree was fetched or last uploaded."""
     marker = tree / UPLOADED
     return (marker if marker.exists() else tree).stat().st_mtime
+
+
+def used_bytes(top: Path) -> int:
+    """Return the room of the files below `top`. One that trees share counts once."""
+    total = 0.0
+    for directory, _, names in top.walk():
+        for name in names:
+            with suppress(OSError):  # It may have just been removed.
+                status = (directory / name).lstat()
+                total += status.st_blocks * 512 / max(status.st_nlink, 1)
+    return round(total)
 
 
 def write_pages(tree: Path, pages: Iterable[bytes]) -> None:

@@ -14,6 +14,7 @@ from edgek.api.kinds.node import (
     USED_BY_CLAIM,
     USED_BY_HOST,
     USED_BY_IMAGES,
+    USED_BY_INPUTS,
     USED_BY_PODS,
     USER,
 )
@@ -147,7 +148,11 @@ def _of_largest_user(facts: Mapping[str, str], node: str, snapshot: Snapshot) ->
             Step("find large images with", edgek("image", "ls"), ", and remove some"),
             Step("run", edgek("image", "rm", "NAME"), condition="to remove one"),
         )
-    return (path_step(facts[PATH], node, _unit(facts)),)
+    elsewhere = path_step(facts[PATH], node, _unit(facts))
+    if facts.get(USED_BY) == USED_BY_INPUTS:
+        free = ", and delete those that are done; each namespace's newest inputs stay for a week"
+        return Step("list the Jobs with", edgek("get", "jobs", "-A"), free), elsewhere
+    return (elsewhere,)
 
 
 def _unit(facts: Mapping[str, str]) -> str:
