@@ -6,6 +6,7 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace
+from edgek.controllers.runtime.disruptions import DISRUPTED, EVICTED, TRACKING
 from tests.shell.server.documents import MAPS, config_map, deployment
 from tests.support.server.serverkit import serving
 
@@ -392,6 +393,19 @@ async def test_eviction_is_a_delete():
         assert (await client.ask("POST", f"{PODS}/web/eviction", body)).status == 201
         doc = world.store.get(ObjectKey("Pod", "default", "web"))
         assert doc["metadata"]["deletionTimestamp"]
+
+
+@pytest.mark.parametrize(("phase", "mark"), [("Running", EVICTED), ("Failed", None)])
+async def test_an_eviction_does_not_excuse_a_pod_that_has_already_failed(phase, mark):
+    async with serving() as world:
+        client = await world.client()
+        await world.put_pod(status={"phase": phase})
+        tracked = {"metadata": {"finalizers": [TRACKING]}}
+        merges = {"content-type": "application/merge-patch+json"}
+        assert (await client.ask("PATCH", f"{PODS}/web", tracked, headers=merges)).status == 200
+        assert (await client.ask("POST", f"{PODS}/web/eviction", {})).status == 201
+        meta = world.store.get(ObjectKey("Pod", "default", "web"))["metadata"]
+        assert meta.get("annotations", {}).get(DISRUPTED) == mark
 
 
 async def test_a_handler_bug_is_a_500_and_the_server_lives(caplog):
