@@ -138,7 +138,7 @@ def test_an_index_on_an_absent_host_does_not_count_as_running():
 
 
 def test_a_rejected_pod_is_no_failure_and_has_no_log():
-    bench = running(each=EACH)
+    bench = running(each=EACH, parallelism=1)
     bench._status(*active(bench), ready=False, phase="Failed", reason="OutOfcpu", start_time=None)
     bench.run_all()
 
