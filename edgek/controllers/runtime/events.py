@@ -2,7 +2,8 @@
 
 An Event's name is a hash of (uid, type, reason, message), so a repeat only increments the count of
 the existing Event. A token bucket per object allows a burst and then a low rate, as Kubernetes'
-event correlator does.
+event correlator does. Each reason that tells of a change in what runs has a bucket of its own, so
+that routine Events never displace it. The Event has the facts of its latest repeat.
 
 Source: client-go tools/record.
 """
@@ -12,6 +13,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from hashlib import blake2b
 
+from edgek.api.event_facts import Facts, tells_story
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.store.api import Document, PutEvent
@@ -32,6 +34,7 @@ def event_document(
     component: str,
     host: str,
     now: float,
+    facts: Facts | None = None,
 ) -> Document:
     """Build an Event that was seen once, at `now`. The store counts repeats."""
     meta = about.metadata
@@ -55,6 +58,7 @@ def event_document(
             "name": f"{meta.name[:230]}.{digest}",
             # Kubernetes puts Events about cluster-scoped objects into "default"
             "namespace": meta.namespace or "default",
+            **({"annotations": dict(facts)} if facts else {}),
         },
         "involvedObject": {k: v for k, v in involved.items() if v},
         "type": type_,
@@ -114,6 +118,8 @@ class Recorder:
     def record(self, notice: Notice, component: str, now: float, mono: float) -> PutEvent | None:
         """Return None if the object is rate-limited. `now` is wall time and `mono` is monotonic."""
         uid = notice.about.metadata.uid or str(notice.about.key)
+        if tells_story(notice.reason, notice.facts):
+            uid += f" {notice.reason}"
         bucket = self._buckets.pop(uid, None) or TokenBucket(EVENT_BURST, EVENT_REFILL_S, mono)
         self._buckets[uid] = bucket
         if len(self._buckets) > EVENT_OBJECTS_MAX:
@@ -129,5 +135,6 @@ class Recorder:
                 component=component,
                 host=self._host,
                 now=now,
+                facts=notice.facts,
             )
         )
