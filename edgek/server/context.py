@@ -31,6 +31,7 @@ from edgek.status.printers import describe_storage
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
+    from edgek.cluster.journal.occurrence import Gather
     from edgek.cluster.security.authority import Authority
     from edgek.cluster.turns.task import Turn, Turns
     from edgek.controllers.access.authorizer import Rights
@@ -94,6 +95,7 @@ class Context:
     port_obstacle: Callable[[Pod], str] = lambda _: ""  # why a new pod would wait on this node
     port: Port | None = None  # None if this agent has no TLS port
     rights: Rights | None = None  # of this request's client; None for the socket and for members
+    past: Gather | None = None  # asks the journals of all hosts
     turns: Turns | None = None
     turn: Turn | None = None  # of this request, if it may write
 

@@ -1,0 +1,1 @@
+"""The journal of Events: what happened on each host in the last two weeks."""
