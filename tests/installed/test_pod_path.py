@@ -123,7 +123,7 @@ def assert_is_told(host: Host, peer: Host, state: str, headline: str, *facts: st
     for command in (f"edgek why node/{there}", "edgek doctor"):
         text = said(host, command)
         assert all(it in text for it in (either[0], *facts)), text
-    status = said(host, "edgek status")
+    status = said(host, "edgek status -v")
     assert all(it in status for it in ("Unsettled", *facts)), status
     assert "all checks pass" not in status
 

@@ -331,7 +331,7 @@ def agents() -> None:
         wire.no_pods([p["metadata"]["name"].encode() for p in pods])
         wire.close()
         for node in nodes:
-            assert "packets to pods on 1 hosts are encrypted" in node.edgek("status")
+            assert "packets to pods on 1 hosts are encrypted" in node.edgek("status", "-v")
             member = json.loads(node.edgek("get", "member", node.name, "-o", "json"))
             key = (node.state / "wireguard.key").read_text().split()
             assert member["spec"]["wireguard"]["publicKey"] == key[1]

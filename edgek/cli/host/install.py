@@ -95,6 +95,7 @@ def install(
     if has_systemd():  # Otherwise the agent and its pods would inherit this.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost terminal must not stop a rollback.
     extra = (packages.BUSYBOX,) if with_sample else ()
+    is_first = not record.FILE.exists()
     with as_failure():
         _check_platform(despite_selinux=yes)
         _check_state_lasts()
@@ -127,7 +128,8 @@ def install(
         click.echo(f"{packages.CRUN_REASON} Run: {packages.install_command([packages.CRUN])}")
     if packages.locate(packages.HAPROXY) is None:
         click.echo(f"To serve Ingresses, run: {packages.install_command([packages.HAPROXY])}")
-    click.echo("\n".join(FIRST_STEPS))
+    if is_first:
+        click.echo("\n".join(FIRST_STEPS))
 
 
 @click.command(

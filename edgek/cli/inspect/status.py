@@ -25,6 +25,7 @@ PATH = "/apis/edgek.dev/v1/status"
 edgek status
 edgek status blog          only this Compose project
 edgek status --all         also every object that has not settled
+edgek status -v            also the healthy parts of this host, and their counters
 edgek status -w            keep it up to date
 edgek status -o json
 """)
@@ -41,9 +42,10 @@ edgek status -o json
     shell_complete=complete.namespaces,
     help="Show only this Compose project. JSON and YAML stay whole.",
 )
+@reports.verbose_option
 @reports.form_option
-def status(name: str, every: bool, watch: bool, project: str, form: str) -> None:
-    """Show the projects and what needs doing, the cluster's state, and the agent's health.
+def status(name: str, every: bool, watch: bool, project: str, verbose: bool, form: str) -> None:
+    """Show the projects and what needs doing, the cluster's state, and this host's faults.
 
     In JSON, an entry of `unsettled` has `remedy`, `warnings` and `findings` only if there are any.
     A finding has `type`, `evidence`, `count`, `since`, `writers`, `remedy`, `quietSeconds` and
@@ -56,34 +58,36 @@ def status(name: str, every: bool, watch: bool, project: str, form: str) -> None
     if form == "text":
         path += "&projects=true"
     if watch:
-        _watch(client, f"{path}&watch=true", form, project, every)
+        _watch(client, f"{path}&watch=true", form, project, every, verbose)
         return
     report = client.get(path)
     if form == "text":
         width = shutil.get_terminal_size().columns if options.on_terminal(sys.stdout) else None
-        output.write(printable("\n".join(_page(report, project, every, width)) + "\n"))
+        output.write(printable("\n".join(_page(report, project, every, verbose, width)) + "\n"))
     else:
         reports.show(report, form)
 
 
-def _page(report: Doc, project: str, every: bool, width: int | None = None) -> list[str]:
+def _page(
+    report: Doc, project: str, every: bool, verbose: bool, width: int | None = None
+) -> list[str]:
     """Return the project's page, or the whole page if the report does not name that project."""
     if not project or not report.get("projects"):
-        return lines(report, every=every, width=width)
+        return lines(report, every=every, verbose=verbose, width=width)
     from edgek.cli.naming import given_namespace
 
     name = given_namespace(project)
     found = next((it for it in report["projects"] if it["name"] == name), None)
     if found is None:
         note = f"{project} is not among the Compose projects, so everything is shown."
-        return [note, "", *lines(report, every=every, width=width)]
+        return [note, "", *lines(report, every=every, verbose=verbose, width=width)]
     out = project_page.of_one(found, report)
     if every and (objects := [it for it in report["unsettled"] if it["namespace"] == name]):
         out += ["", *object_lines(objects)]
     return out
 
 
-def _watch(client: Client, path: str, form: str, project: str, every: bool) -> None:
+def _watch(client: Client, path: str, form: str, project: str, every: bool, verbose: bool) -> None:
     from edgek.cli.output.live import Live
 
     live = Live()
@@ -95,4 +99,4 @@ def _watch(client: Client, path: str, form: str, project: str, every: bool) -> N
         elif form == "yaml":
             output.write("---\n" + output.yaml_text(report))
         else:
-            live.show(_page(report, project, every))
+            live.show(_page(report, project, every, verbose))

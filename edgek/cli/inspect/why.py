@@ -13,7 +13,7 @@ from edgek.api.answers import messages
 from edgek.cli import options, pod_arguments
 from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
-from edgek.cli.output import project_page
+from edgek.cli.output import project_page, reports
 from edgek.client import kinds
 from edgek.client.causes import age, named, told_of
 from edgek.client.failure import Failure, one_line, printable
@@ -26,23 +26,24 @@ from edgek.client.targets import Target
 edgek why blog
 edgek why deploy/web
 edgek why pod web-7d4b9-x2x1a
-edgek why node attic
+edgek why node attic -v
 """)
 )
 @options.objects_argument("[PROJECT | KIND NAME | KIND/NAME]")
 @options.namespace_option
-def why(args: tuple[str, ...], namespace: str) -> None:
+@reports.verbose_option
+def why(args: tuple[str, ...], namespace: str, verbose: bool) -> None:
     """Explain the state of a project or an object, with all that you can do about it.
 
     In a Compose project's folder, you can leave its name out. If a pod has the name of a project,
     that name means the pod, and -n names the project. A service stands for its project.
     """
     client = Client()
-    lines = _of_named(client, args, namespace) if args else _of_implied(client, namespace)
+    lines = _of_named(client, args, namespace, verbose) if args else _of_implied(client, namespace)
     output.write(printable("\n".join(lines) + "\n"))
 
 
-def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str]:
+def _of_named(client: Client, args: tuple[str, ...], namespace: str, verbose: bool) -> list[str]:
     try:
         target = pod_arguments.target(client, namespace, *args)
     except Failure as failure:
@@ -64,7 +65,7 @@ def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str
             missing.hint = "; ".join(filter(None, (missing.hint, failure.hint)))
             raise missing from None
         raise
-    return explain(client, target, namespace)
+    return explain(client, target, namespace, brief=not verbose)
 
 
 def _has_service(client: Client, project: str, name: str) -> bool:
@@ -94,11 +95,12 @@ def _of_project(client: Client, name: str) -> list[str]:
     return project_page.of_one(project, client.get(PATH), with_choices=True)
 
 
-def explain(client: Client, target: Target, namespace: str) -> list[str]:
+def explain(client: Client, target: Target, namespace: str, *, brief: bool = False) -> list[str]:
     """The state of the object in one line, followed by the agent's explanation."""
     where = namespace if target.kind.namespaced else "-"
     place = "/".join(quote(p, safe="") for p in (target.kind.plural, where, target.name))
-    response = client.get(f"/apis/edgek.dev/v1/why/{place}")
+    query = "?brief=true" if brief else ""
+    response = client.get(f"/apis/edgek.dev/v1/why/{place}{query}")
     settled = response["settled"]
     reason = f": {settled['reason']}" if settled.get("reason") else ""
     state = f"{target} is {settled['state']}{reason}{age(settled)}"

@@ -23,6 +23,11 @@ def form_option(command: Any, *forms: str) -> Any:
     )(command)
 
 
+verbose_option = click.option(
+    "-v", "--verbose", is_flag=True, help="Also show what is healthy, and the counters."
+)
+
+
 def show(document: Mapping[str, object], form: str) -> None:
     """Print it as JSON or YAML, if one of those was asked for."""
     if form == "yaml":

@@ -1,8 +1,8 @@
 """Formats the agent's status document for `edgek status`.
 
 Compose projects and their causes come first, then the state and the other causes, and then the
-agent's parts. A healthy part takes one line, and each problem adds a line. Unknown parts are
-printed generically.
+agent's parts. A part has one line, and each problem adds a line. A part with only Routine lines
+is shown with -v. Unknown parts are printed generically.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any
 from edgek.cli.output import project_page
 from edgek.client.causes import SHOWN_MAX, cause_lines, named, object_lines
 from edgek.util.humanize import binary_size, counted, first_few
+from edgek.util.routine import Routine, routine
 
 Part = Any
 HEAD_WIDTH = 12
@@ -29,14 +30,15 @@ _SHOWN = (
     "cache",
     "featureLevel",
 )
-# While these parts have only their one line of counters, they make room for the causes.
-_ROUTINE = ("store", "network", "controllers", "api", "filedrop")
 _HEADS = {"api": "API", "dns": "DNS", "partTime": "Part-time"}
 _NOUNS = {"Unsettled": "problem", "Warning": "warning", "Settling": "change"}
 
 
-def lines(report: dict[str, Any], *, every: bool = False, width: int | None = None) -> list[str]:
-    """`every` leaves nothing out. Otherwise the line of a change is cut to `width`."""
+def lines(
+    report: dict[str, Any], *, every: bool = False, verbose: bool = False, width: int | None = None
+) -> list[str]:
+    """`every` leaves out no cause or object. Otherwise the line of a change is cut to `width`.
+    `verbose` adds the healthy parts and the counters."""
     version = f" (edgek {report['version']})" if report.get("version") else ""
     projects = report.get("projects")
     above = [cause for cause in report["causes"] if projects and "message" in cause]
@@ -47,19 +49,30 @@ def lines(report: dict[str, Any], *, every: bool = False, width: int | None = No
         where = "above and below" if below or _idle(report.get("filedrop")) else "above"
     out += [_row("node", f"{report['node']}{version}"), _row("state", _state(report, where))]
     causes = cause_lines(below, every=every)
+    parts = [
+        row
+        for name, part in report.items()
+        if name not in _SHOWN
+        for row in _part_rows(name, part, verbose=verbose)
+    ]
     if causes:
-        out += ["", *(line if every else _fitted(line, width) for line in causes), ""]
-    for name, part in report.items():
-        if name not in _SHOWN:
-            text, *more = _PARTS.get(name, _plain)(part)
-            if more or every or not (above or below) or name not in _ROUTINE:
-                out += [_row(name, text), *(" " * HEAD_WIDTH + " " + line for line in more)]
+        out += ["", *(line if every else _fitted(line, width) for line in causes)]
+    out += ["", *parts] if causes and parts else parts
     unsettled = report["unsettled"]
     if unsettled and every:
         out += ["", *object_lines(unsettled)]
         if left := report["unsettledCount"] - len(unsettled):
             out.append(f"... and {left} more")
     return out
+
+
+def _part_rows(name: str, part: Part, *, verbose: bool) -> list[str]:
+    text, *more = _PARTS.get(name, _plain)(part)
+    if not verbose:
+        more = [line for line in more if not isinstance(line, Routine)]
+        if isinstance(text, Routine) and not more:
+            return []
+    return [_row(name, text), *(" " * HEAD_WIDTH + " " + line for line in more)]
 
 
 def _state(report: dict[str, Any], where: str) -> str:
@@ -104,7 +117,7 @@ def _health(part: Part) -> list[str]:
         if not h.get("ok")
     ]
     if not bad:
-        return ["all checks pass on this host" if part else "nothing reported yet"]
+        return [Routine("all checks pass on this host") if part else "nothing reported yet"]
     # A remedy gets a line of its own, so that it can be copied.
     return "\n".join(bad).replace(" To fix it, run: ", " To fix it, run:\n  ").splitlines()
 
@@ -155,7 +168,7 @@ def _store(part: Part) -> list[str]:
         f"{binary_size(part.get('bytesWrittenToday', 0))} written today in {commits}, "
         f"{binary_size(part.get('mapBytesUsed', 0))} used"
     )
-    out = [report]
+    out: list[str] = [Routine(report)]
     if part.get("readOnlyReason"):
         out.append(f"read-only: {part['readOnlyReason']}")
     behind_s = part.get("clockBehindS", 0)
@@ -173,9 +186,8 @@ def _runtime(part: Part) -> list[str]:
         out = [f"{podman} is unavailable: {part.get('message') or 'not checked yet'}"]
     else:
         enforced = part.get("limitsEnforced") or ()
-        out = [f"{podman}, {counted(part.get('pods', 0), 'pod')}"]
-        if enforced:
-            out[0] += f", {', '.join(enforced)} limits enforced"
+        limits = f", {', '.join(enforced)} limits enforced" if enforced else ""
+        out = [Routine(f"{podman}, {counted(part.get('pods', 0), 'pod')}{limits}")]
         if missing := [name for name in ("cpu", "memory") if name not in enforced]:
             out.append(f"{' and '.join(missing)} limits are not enforced (see `edgek doctor`)")
     if part.get("quarantinedCount"):
@@ -189,9 +201,8 @@ def _runtime(part: Part) -> list[str]:
 
 
 def _network(part: Part) -> list[str]:
-    out = [f"{counted(part.get('ports', 0), 'Service port')} programmed"]
-    if part.get("pending"):
-        out[0] += ", an update is pending"
+    ports = f"{counted(part.get('ports', 0), 'Service port')} programmed"
+    out = [f"{ports}, an update is pending" if part.get("pending") else Routine(ports)]
     if part.get("error"):
         out.append(f"the kernel rejected the rules: {part['error']}")
     if part.get("ipv4Only"):
@@ -200,9 +211,10 @@ def _network(part: Part) -> list[str]:
     out += part.get("shadowed") or ()
     out += part.get("peers") or ()
     if part.get("encrypted"):
-        out.append(f"packets to pods on {part['encrypted']} hosts are encrypted (WireGuard)")
+        hosts = part["encrypted"]
+        out.append(Routine(f"packets to pods on {hosts} hosts are encrypted (WireGuard)"))
     out += part.get("plain") or ()
-    out += [f"announces {address}" for address in part.get("announced") or ()]
+    out += [Routine(f"announces {address}") for address in part.get("announced") or ()]
     out += [
         f"another firewall's rule drops pod traffic: {f}" for f in part.get("foreignDrops") or ()
     ]
@@ -216,7 +228,7 @@ def _dns(part: Part) -> list[str]:
     servers = [server.removesuffix(":53") for server in forward.get("upstreams") or ()]
     if not servers:
         return [f"{answered}; only cluster names resolve, because there is no upstream nameserver"]
-    out = [f"{answered}; external names are forwarded to {', '.join(servers)}"]
+    out: list[str] = [Routine(f"{answered}; external names are forwarded to {', '.join(servers)}")]
     if forward.get("failed"):
         out.append(f"{forward['failed']} of {forward['asked']} forwarded queries got no answer")
     return out
@@ -268,6 +280,7 @@ def _fencing(part: Part) -> list[str]:
             out.append(
                 "the fencer does not respond: fenced pods cannot start, and running ones stop"
             )
+    out[0] = routine(out[0], when=bool(voters) and not part.get("changing"))
     return [*out, *(f"{p['identity']}: {p['words']}" for p in pods if not p.get("token"))]
 
 
@@ -301,7 +314,7 @@ def _peer_troubles(part: Part) -> list[str]:
 def _controllers(part: Part) -> list[str]:
     troubled = [line for name, c in part.items() for line in _trouble(name, c)]
     done = sum(c.get("reconciles", 0) for c in part.values())
-    return [f"{len(part)} running, {done} reconciles", *troubled]
+    return [Routine(f"{len(part)} running, {done} reconciles"), *troubled]
 
 
 def _trouble(name: str, part: Part) -> list[str]:
@@ -318,7 +331,7 @@ def _trouble(name: str, part: Part) -> list[str]:
 
 def _api(part: Part) -> list[str]:
     open_now, asked = part.get("connections", 0), part.get("requests", 0)
-    report = f"{counted(open_now, 'connection')}, {counted(asked, 'request')}"
+    report: str = Routine(f"{counted(open_now, 'connection')}, {counted(asked, 'request')}")
     for field, text in (("refused", "refused"), ("evicted", "evicted"), ("timeouts", "timed out")):
         if part.get(field):
             report += f", {part[field]} {text}"
@@ -331,7 +344,7 @@ def _filedrop(part: Part) -> list[str]:
     objects = sum(f.get("objects") or 0 for f in files)
     well = len(files) - sum(f.get("state") != "Applied" for f in noted)
     more = [_of_file(f.get("file") or "the directory", f["message"]) for f in noted]
-    return [f"{counted(well, 'file')} applied, {counted(objects, 'object')}", *more]
+    return [Routine(f"{counted(well, 'file')} applied, {counted(objects, 'object')}"), *more]
 
 
 def _idle(part: Part) -> int:

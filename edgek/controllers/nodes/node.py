@@ -362,6 +362,16 @@ def conditions(
     return have if ready is None else set_condition(have, ready, at)
 
 
+def is_healthy(condition: Condition) -> bool:
+    """Return whether the condition reports neither a fault nor, by its reason, a warning."""
+    if condition.type in ("Ready", ANNOUNCING):
+        return condition.status == "True"
+    return any(
+        (condition.type, condition.status, condition.reason) == (type_, str(good), reason)
+        for type_, good, reason, _ in _CONDITIONS.values()
+    )
+
+
 def _with_problem(
     have: tuple[Condition, ...], type_: str, health: PartHealth, now: float
 ) -> tuple[Condition, ...]:

@@ -51,6 +51,7 @@ from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers.describe import describe
 from edgek.util import memory
+from edgek.util.routine import Routine
 from edgek.util.tasks.timeslice import TimeSlice, pause_after
 
 if TYPE_CHECKING:
@@ -359,7 +360,7 @@ async def explanation(
     at: Moment | None = None,
 ) -> dict[str, Any]:
     """The document of `why`. A Node's and a Service's wait `probe_s` for new probes of the pods'
-    paths. Raises NotFound."""
+    paths. `?brief=true` leaves out the Routine lines. Raises NotFound."""
     probed = await _probed_paths(context, key, probe_s)
     answer = await insight.why(context, kind, key, at)
     answer["lines"] += probed
@@ -368,6 +369,8 @@ async def explanation(
         from edgek.server import autoscaling
 
         await autoscaling.add_to_why(context, request, key, answer)
+    if request.query.flag("brief"):
+        answer["lines"] = [line for line in answer["lines"] if not isinstance(line, Routine)]
     return answer
 
 

@@ -45,6 +45,7 @@ from edgek.status.printers.describe_pods import Page, conditions, labels, owner_
 from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, count, selector_text
 from edgek.util.classes import evolve
 from edgek.util.humanize import counted
+from edgek.util.routine import Routine, routine
 
 
 def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Verdict:
@@ -161,13 +162,15 @@ def _why(d: Deployment, snapshot: Snapshot, now: float) -> Iterator[str]:
     how = d.spec.strategy.type if d.spec.strategy is not None else "RollingUpdate"
     most, least = counted(want + limits.surge, "pod"), want - limits.unavailable
     bounds = f": at most {most}, at least {least} available"
-    yield f"{how} of {counted(want, 'pod')}{bounds if how != 'Recreate' else ''}"
+    yield Routine(f"{how} of {counted(want, 'pod')}{bounds if how != 'Recreate' else ''}")
     if d.spec.paused:
         yield "paused: no rollout until it is resumed"
     for type_ in (progress.PROGRESSING, progress.AVAILABLE, progress.REPLICA_FAILURE):
         condition = get_condition(d.status.conditions, type_)
         if condition is not None:
-            yield f"{type_} is {condition.status}: {condition.reason}: {condition.message}"
+            line = f"{type_} is {condition.status}: {condition.reason}: {condition.message}"
+            is_healthy = condition.status == "True" and type_ != progress.REPLICA_FAILURE
+            yield routine(line, when=is_healthy)
     for other in overlapping(d, snapshot):
         yield f"the selector of Deployment {other.metadata.name} matches its pods too"
     sets = snapshot.owned(ReplicaSet, d.metadata.uid or "")

@@ -41,6 +41,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims.space import room_bytes
 from edgek.controllers.nodes import disk_pressure
+from edgek.controllers.nodes.node import is_healthy
 from edgek.controllers.scheduling.demand import NodeUsage, demand, room
 from edgek.controllers.settled import (
     PATIENCE_S,
@@ -63,6 +64,7 @@ from edgek.status.printers.describe_pods import Page, conditions, labels
 from edgek.status.printers.pod_summary import pod_status
 from edgek.status.printers.tables import AGE, NAME, NONE, Cell, Column, at
 from edgek.util.humanize import binary_size, cores, counted
+from edgek.util.routine import Routine, routine
 
 _PROBLEMS = {  # conditions that a Node has only while they are False, with their own remedies
     STORES_EQUAL: ("the hosts disagree", "run the command that merges the versions"),
@@ -296,7 +298,8 @@ def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:
     for condition in node.status.conditions:
         detail = ": ".join(w for w in (condition.reason, condition.message) if w)
         since = ago(condition.last_transition_time, now)
-        yield f"{condition.type} is {condition.status}: {detail}{since}"
+        line = f"{condition.type} is {condition.status}: {detail}{since}"
+        yield routine(line, when=is_healthy(condition))
     pressure = disk_pressure.pressure_message(node, snapshot)
     if pressure is not None:
         yield pressure
@@ -304,11 +307,15 @@ def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:
         yield "cordoned: no new pods are scheduled here"
     used = room(node, snapshot.on_node(node.metadata.name))
     for resource in ("cpu", "memory", "pods"):
-        yield f"{resource}: {_usage(used, resource)}"
+        is_used_up = used.used.get(resource, 0) >= used.capacity(resource)
+        yield routine(f"{resource}: {_usage(used, resource)}", when=not is_used_up)
     largest = sorted(used.pods, key=lambda p: -demand(p).get("memory", 0))[:3]
     if largest and demand(largest[0]).get("memory"):
-        yield f"largest memory requests: {', '.join(p.metadata.name for p in largest)}"
-    yield f"pod CIDR: {node.spec.pod_cidr or 'not assigned yet'}"
+        short = get_condition(node.status.conditions, "MemoryPressure")
+        line = f"largest memory requests: {', '.join(p.metadata.name for p in largest)}"
+        yield routine(line, when=short is None or is_healthy(short))
+    block = node.spec.pod_cidr
+    yield Routine(f"pod CIDR: {block}") if block else "pod CIDR: not assigned yet"
 
 
 def _usage(used: NodeUsage, resource: str) -> str:

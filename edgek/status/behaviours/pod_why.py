@@ -53,6 +53,7 @@ from edgek.status.explain import remedies
 from edgek.status.explain.remedies import LOCAL_IMAGE
 from edgek.status.explain.why import ago
 from edgek.util.humanize import counted
+from edgek.util.routine import Routine
 
 NODES_SHOWN_MAX = 5  # nodes listed with their scores or readiness
 POLICIES_SHOWN_MAX = 3  # policies listed for one pod
@@ -76,7 +77,7 @@ def why_lines(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from _multicast(pod, snapshot)
     annotations = pod.metadata.annotations
     if SLOT in annotations:
-        yield f"holds replica slot {annotations[SLOT]}"
+        yield Routine(f"holds replica slot {annotations[SLOT]}")
     if REPLACES in annotations:
         yield from _replaced_pod(annotations[REPLACES], pod, snapshot)
     if pod.status.reason or pod.status.message:

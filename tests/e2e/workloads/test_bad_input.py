@@ -623,7 +623,7 @@ def test_a_podman_that_hangs_is_told_and_waited_for(host: SkewedHost) -> None:
             os.kill(pid, signal.SIGCONT)
     host.settled()
     assert before < host.containers("web"), "the second pod came, the first was left alone"
-    assert "RuntimeAnswers" in host.why("node", host.name)
+    assert "RuntimeAnswers" in host.why("node", host.name, "-v")
     host.delete("deployment", "web")
     host.delete("service", "web")
     host.delete("configmap", "meanwhile")
@@ -744,7 +744,7 @@ def test_a_full_disk_is_told_and_survived(host: SkewedHost) -> None:
     finally:
         filler.unlink()
     until(lambda: not host.status()["store"]["readOnlyReason"], "it finds the disk well by itself")
-    until(lambda: "StoreReady is True" in host.why("node", host.name), "and says so")
+    until(lambda: "StoreReady is True" in host.why("node", host.name, "-v"), "and says so")
     assert host.containers("web") == before
     host.apply(big)
     host.delete("deployment", "web", "exits")

@@ -84,7 +84,7 @@ def test_a_secret_is_where_it_is_used_and_nowhere_else(node: Node) -> None:
         assert list(argvs_with(words)) == []
         said = node.edgek("get", "events", "-A", "-o", "json") + node.seen()
         for kind in ("pod", "secret"):
-            said += node.edgek("describe", kind, "canary") + node.edgek("why", kind, "canary")
+            said += node.edgek("describe", kind, "canary") + node.edgek("why", "-v", kind, "canary")
         assert not any(word.decode() in said for word in words)
         limits = Path(f"/proc/{node.agent_pid}/limits").read_text()
         (core,) = (line.split() for line in limits.splitlines() if "core file size" in line)

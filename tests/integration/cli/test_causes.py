@@ -7,6 +7,7 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create
 from edgek.controllers.settled import SETTLED, Caution, Verdict
+from edgek.host.facts.health import DISK, NEARLY_FULL
 from edgek.server.native.insight import UNSETTLED_MAX
 from edgek.status.behaviours import registry
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
@@ -84,3 +85,21 @@ async def test_a_warning_is_shown_and_fails_nothing(tmp_path, monkeypatch):
         assert f"Settled: 1 warning, listed below\n\n{shown}" in await edgek("status")
         why = await edgek("why", "pod/web")
         assert "\n  warning: it expires soon\n    remedy: renew it\n" in why
+
+
+async def test_why_shows_what_is_healthy_only_with_the_flag(bench, tmp_path):
+    nearly_full = "DiskPressure is False: DiskIsNearlyFull"
+    bench.board.report(DISK, ok=True, reason=NEARLY_FULL, message="little is left")
+    bench.settle()
+    async with serving(store=bench.store, now=lambda: bench.now) as world:
+        edgek = Edgek(world, tmp_path)
+        for name, wrong, healthy in (
+            (f"node/{bench.node().key.name}", nearly_full, "RuntimeReady is True"),
+            (f"node/{bench.node().key.name}", nearly_full, "cores requested"),
+            ("deploy/web", "Available is False", "Progressing is True"),
+        ):
+            short, whole = await edgek("why", name), await edgek("why", name, "-v")
+            assert (wrong in short, wrong in whole) == (True, True)
+            assert (healthy in short, healthy in whole) == (False, True)
+        assert "API:" not in await edgek("status")
+        assert "API:" in await edgek("status", "-v")

@@ -254,7 +254,7 @@ SAID = {
 
 
 def test_a_status_says_what_is_well_in_one_line_each():
-    text = "\n".join(lines(SAID, every=True))
+    text = "\n".join(lines(SAID, every=True, verbose=True))
     for words in (
         "Node:        n1 (edgek 1)", "State:       Settling: 5 objects, listed below\n",
         "Store:       7 objects, 1.5 KiB written today in 2 commits, 4 KiB used",
@@ -294,7 +294,7 @@ def test_a_status_says_in_full_what_is_not_well():
         "1 pod quarantined (not in the store): Pod a/x", "2 containers not managed", "EPERM",
         "an update is pending", "Service a/b waits", "DOCKER",
         "2 of 3 forwarded queries got no answer",
-        "pods on 2 hosts are encrypted (WireGuard)", "n3 offers no WireGuard",
+        "n3 offers no WireGuard",
         "takes port 30080/TCP", "IPv4 only: its kernel has none",
         "gc: 2 objects failing, queue is full, 1 internal error, see the log, poison: Pod a/y",
         "1 file applied, 1 object\n", "a.yaml: 1 deleted", "b.yaml: not YAML",
@@ -302,6 +302,24 @@ def test_a_status_says_in_full_what_is_not_well():
         "1 connection, 2 requests, 3 refused, 1 timed out",
     ):  # fmt: skip
         assert words in text
+    encrypted = "pods on 2 hosts are encrypted (WireGuard)"
+    assert encrypted not in text
+    assert encrypted in "\n".join(lines(trouble, verbose=True))
+
+
+def test_a_status_shows_healthy_parts_and_counters_only_on_request():
+    runtime = SAID["runtime"] | {"limitsEnforced": ["cpu", "memory"]}
+    well = SAID | {"runtime": runtime, "api": {"requests": 2}, "fencing": {"voters": ["n1"]}}
+
+    def heads(report, **options):
+        return [line.partition(":")[0] for line in lines(report, **options)]
+
+    assert heads(well) == ["Node", "State", "Later"]
+    assert set(heads(well, verbose=True)) - set(heads(well)) == {
+        "Store", "Health", "Runtime", "Network", "DNS", "Controllers", "Filedrop", "API", "Fencing",
+    }  # fmt: skip
+    assert "Fencing" in heads(well | {"fencing": {"voters": ["n1"], "changing": True}})
+    assert "Network" in heads(well | {"network": {"ports": 3, "pending": True}})
 
 
 def test_a_refused_file_is_not_as_it_was_asked_for():

@@ -303,7 +303,9 @@ def test_status_is_not_all_well_while_the_host_cannot_run_pods(changes, well, mo
         monkeypatch.setattr(rootless, "read", lambda *_: found)
         said = {"node": "n1", "settled": {"state": "Settled"}, "unsettled": []}
         said |= {"unsettledCount": 0, "causes": []}
-        return "all checks pass" in "\n".join(lines(said | {"health": report._health()}))
+        return "all checks pass" in "\n".join(
+            lines(said | {"health": report._health()}, verbose=True)
+        )
 
     assert all_well(ROOTLESS._replace(**changes)) == well
     assert all_well(ROOTLESS)
