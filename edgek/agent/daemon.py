@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 from attrs import evolve
 
-from edgek.agent import old_containers, transfers
+from edgek.agent import last_run, old_containers, transfers
 from edgek.agent.clustering import PROTOCOL as SYNC
 from edgek.agent.clustering import Clustering, ClusterTasks, LiveMembership, catch_up
 from edgek.agent.disks import Disks
@@ -95,6 +95,7 @@ from edgek.server.port import Port
 from edgek.sources.filedrop import task as filedrop
 from edgek.sources.filedrop import upgrade
 from edgek.status.behaviours import registry as behaviours
+from edgek.status.changes.task import ChangeReporter
 from edgek.status.settledness.monitor import Monitor
 from edgek.util import memory
 from edgek.util.systemd import (
@@ -149,6 +150,7 @@ def main(config: Config, log_level: str) -> int:
         if expected is None or bugs is not None:
             raise  # This is a bug, so keep every traceback.
         raise first_of(expected) from group
+    last_run.end(config.state_dir)
     return 0
 
 
@@ -223,7 +225,9 @@ async def _agent(config: Config, who: Identity) -> None:
 class _Agent:
     """The state that the agent's tasks share, and the stages that start them."""
 
-    monitor: Monitor  # `start_cache` sets it.
+    # `start_cache` sets these.
+    monitor: Monitor
+    changes: ChangeReporter
     # `start_api_and_cluster` sets these.
     cluster: Clustering
     pod_io: NodePodIO
@@ -281,6 +285,11 @@ class _Agent:
         await infra.start(self.grants.run)
         await infra.start(liveness_task.run, self.membership, self.cache, time.time)
         self.monitor = Monitor(self.cache, store, self.config.node_name, time.time)
+        self.changes = ChangeReporter(self.cache, store, self.config.node_name, time.time)
+        was_clean = last_run.begin(self.config.state_dir)
+        self.changes.started(self.facts.info.boot_id, was_clean=was_clean)
+        infra.start_soon(self.changes.run)
+        infra.start_soon(self.changes.follow_clock)
 
     async def start_api_and_cluster(
         self, infra: trio.Nursery, store: LmdbStore, zygote: Zygote
@@ -371,6 +380,7 @@ class _Agent:
             replicas=lambda: self.report.pods.storage.replicas.built if self.report.pods else None,
             port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
             port=Port(self.trust, self.health, self._api_addresses),
+            evicting=self.changes.evicting,
             turns=turns,
         )
         if not self.config.witness:

@@ -6,8 +6,8 @@ a container printed, or the value of a Secret or a variable.
 
 The Event's object is in the first column. Facts in brackets are optional.
 
-    Pod       EXITED            CONTAINER, EXIT_CODE, RUN, [OOM]
-    Pod       EVICTED           [FROM_HOST, CAUSE]   by its host, or through the eviction API
+    Pod       EXITED            CONTAINER, EXIT_CODE, RUN, [OOM, CAUSE]
+    Pod       EVICTED           [FROM_HOST, CAUSE, USER], if it was asked for through the API
     Pod       PREEMPTED         none
     Pod       TAINT_EVICTED     none
     Pod       MOVED             FROM_HOST, TO_HOST, CAUSE, READY_AFTER_S, OLD_POD
@@ -28,6 +28,8 @@ The Event's object is in the first column. Facts in brackets are optional.
     Node      MEMORY_SHORT      none
     Node      MEMORY_IS_LEFT    none
     Node      CLOCK_JUMPED      STEP_S
+
+Other Events have the reason MOVED too, but not these facts.
 
 Each host that sees another go or come reports it. The reports of one absence are the HOST_GONE
 Events about one Node that have no HOST_BACK between them, and likewise for its end. A host that
@@ -101,12 +103,15 @@ DRAIN = "drain"
 REBALANCE = "rebalance"
 EVICTION = "eviction"
 REPLACED = "replaced"  # The old pod was deleted or had failed.
+# The cause of an exit
+PROBE = "probe"  # A liveness or startup probe failed.
 
 # Values of OUTCOME
 SUCCEEDED, FAILED = "succeeded", "failed"
 
 # Values of ACTION
 CREATED, UPDATED, DELETED, RESTARTED = "created", "updated", "deleted", "restarted"
+STOPPED, STARTED = "stopped", "started"  # a pod that keeps its containers
 
 # Values of VIA
 API, FILE, GIT = "api", "file", "git"

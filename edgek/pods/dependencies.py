@@ -336,9 +336,10 @@ class Events:
         self.dropped = 0
 
     def emit(self, subject: Object, type_: str, reason: str, message: str) -> None:
-        put = self._recorder.record(
-            Notice(subject, type_, reason, message), "edgek", time.time(), trio.current_time()
-        )
+        self.record(Notice(subject, type_, reason, message))
+
+    def record(self, notice: Notice) -> None:
+        put = self._recorder.record(notice, "edgek", time.time(), trio.current_time())
         if put is None:
             return
         try:

@@ -20,6 +20,7 @@ from edgek.host.runtime.model import ContainerKind, Hook, Phase
 from edgek.host.runtime.podman.oom import OomKills
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes.state import ProbeTasks
+from edgek.pods.reporting.exits import Exits
 from edgek.pods.reporting.status import UNKNOWN_EXIT, end_reason
 from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.termination import grace_s, why_stopping
@@ -41,6 +42,14 @@ class ExitWatcher:
         self._awaited: set[str] = set()  # container ids
         self._oom_kills: OomKills | None = None  # of the running sandbox
         self._sandbox_has_ended = trio.Event()
+        self._exits = Exits()
+
+    def report(self) -> None:
+        """Emit an Event for each new exit, unless the pod is no longer this node's."""
+        state = self._state
+        for notice in self._exits.new(state.pod, state.observed):
+            if not (state.gone or state.quarantined):
+                self._deps.events.record(notice)
 
     def sync(self) -> None:
         """Start watching and probing every running container that is not watched yet."""
@@ -121,6 +130,8 @@ class ExitWatcher:
         )
         reason = end_reason(exit_code, oom=exit.oom or (hit and exit_code == KILLED_EXIT))
         stopping = state.stopping.pop(id, None)
+        probe_failed = probes is not None and bool(probes.failed)
+        self._exits.ended(c, was_asked_to=stopping is not None and not probe_failed)
         message = state.files.termination_message(c, state.spec(c.name), exit_code) or why_stopping(
             stopping
         )
@@ -140,7 +151,7 @@ class ExitWatcher:
                 finished_at=exit.at,
                 since=now,
                 ran_s=max(0.0, now - c.since),
-                probe_failed=probes is not None and bool(probes.failed),
+                probe_failed=probe_failed,
             )
         )
         self._probes.forget(c.name)

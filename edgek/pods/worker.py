@@ -374,6 +374,7 @@ class PodWorker:
         state = self.state
         self._read_pod()
         self._exits.sync()
+        self._exits.report()
         self._fail_lost_containers()
         lease.sync(state, self._deps.snapshot, self._deps.leases)
         if state.quarantined:

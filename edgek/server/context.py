@@ -96,6 +96,7 @@ class Context:
     port: Port | None = None  # None if this agent has no TLS port
     rights: Rights | None = None  # of this request's client; None for the socket and for members
     past: Gather | None = None  # asks the journals of all hosts
+    evicting: Callable[[str], None] = lambda uid: None  # is told before a pod is evicted
     turns: Turns | None = None
     turn: Turn | None = None  # of this request, if it may write
 

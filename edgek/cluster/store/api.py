@@ -51,6 +51,7 @@ class Event:
     doc: Document
     prev: Document | None  # None for ADDED, and if it has been compacted
     author: Author | None = field(default=None, eq=False)  # only for MODIFIED, and not in a replay
+    writer: str = field(default="", eq=False)  # as in `authors.py`, only for this host's commits
 
 
 # --- Writes --------------------------------------------------------------------------------

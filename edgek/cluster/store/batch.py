@@ -350,7 +350,7 @@ class Batch:
             self.put_tombstone(key_bytes, last.uid, last.n, tombstone)
         else:
             self._ring().pop(key, None)
-        event = Event(revision, EventType.DELETED, key, doc, old.doc)
+        event = Event(revision, EventType.DELETED, key, doc, old.doc, writer=self.writer)
         self.staged[key_bytes] = None
         self.changes.append(
             Change(event, key_bytes, self.revision, old, None, encode(last), tombstone, seq)
@@ -400,11 +400,11 @@ class Batch:
         revision = Revision(self.origin.prefix | local)
         doc = materialise(key, record, revision)
         if old is None:
-            event = Event(revision, EventType.ADDED, key, doc, None)
+            event = Event(revision, EventType.ADDED, key, doc, None, writer=self.writer)
             new = Live(record, local, local, doc)
         else:
             author = author_of(old.record, record)
-            event = Event(revision, EventType.MODIFIED, key, doc, old.doc, author)
+            event = Event(revision, EventType.MODIFIED, key, doc, old.doc, author, self.writer)
             new = succeed(old, record, local, doc)
         try:
             body = encode(record)

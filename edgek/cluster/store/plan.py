@@ -338,7 +338,9 @@ def _put_event(batch: Batch, w: PutEvent) -> Written:
         payload = {**before, **parts.payload, "count": (before.get("count") or 1) + more}
         if "firstTimestamp" in before:
             payload["firstTimestamp"] = before["firstTimestamp"]
-        written = batch.update(w.key, old, {"spec": payload}, durable=False)
+        facts = {f"annotations/{name}": value for name, value in parts.annotations.items()}
+        outdated = dict.fromkeys(n for n in old.record.registers if n.startswith("annotations/"))
+        written = batch.update(w.key, old, {**outdated, **facts, "spec": payload}, durable=False)
     batch.touch_ring(w.key)
     return written
 

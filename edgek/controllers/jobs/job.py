@@ -32,7 +32,7 @@ from itertools import filterfalse, islice
 
 from attrs import evolve
 
-from edgek.api import indexset
+from edgek.api import event_facts, indexset
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import (
@@ -365,9 +365,11 @@ class _Pass:
         if self.record.finished_at is None and all(map(self._is_given_up, awaited)):
             self.record = evolve(self.record, finished_at=self.now)
             if verdict.succeeded:
-                self._notice("Completed", "Job completed")
+                self._ended(
+                    "Normal", event_facts.JOB_COMPLETED, "Job completed", event_facts.SUCCEEDED
+                )
             else:
-                self._notice(verdict.reason, verdict.message, "Warning")
+                self._ended("Warning", verdict.reason, verdict.message, event_facts.FAILED)
 
     def _is_given_up(self, pod: Pod) -> bool:
         """Return whether the Job goes on without this pod, whose node is unreachable."""
@@ -469,6 +471,11 @@ class _Pass:
         self.active.append(pod)
         self._created.add(pod.key)
         self._notice("SuccessfulCreate", f"Created pod: {pod.metadata.name}")
+
+    def _ended(self, type_: str, reason: str, message: str, outcome: str) -> None:
+        self.notices.append(
+            Notice(self.job, type_, reason, message, {event_facts.OUTCOME: outcome})
+        )
 
     def _notice(self, reason: str, message: str, type_: str = "Normal") -> None:
         self.notices.append(Notice(self.job, type_, reason, message))

@@ -158,6 +158,7 @@ async def evict(context: Context, route: ApiRoute, request: Request) -> Reply:
             return Reply.json({**statuses.success(), "code": 201}, 201)
         write = options.write(key_of(route), doc)
         deletion = (write,) if is_terminal(pod) else disrupt(pod, EVICTED, write)
+        context.evicting(doc["metadata"]["uid"])
         try:
             await commit_edit(context, [*spent, *deletion])
         except Conflict:  # another eviction spent it: count again

@@ -27,7 +27,7 @@ from edgek.api.stored import data_switch
 from edgek.api.stored.home import HOME
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import PutStatus, Store, Write
-from edgek.cluster.store.edits.authors import FILE, WRITER
+from edgek.cluster.store.edits.authors import GIT, WRITER
 from edgek.config import Config
 from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
@@ -131,7 +131,7 @@ class _Follower:
 
     async def run(self) -> None:
         agent = self._agent
-        WRITER.set(f"{FILE}in {self._source.key}")
+        WRITER.set(f"{GIT}{self._source.key}")
         with self.scope:
             while True:
                 self._wake, wake_at = trio.Event(), trio.current_time() + RETRY_S

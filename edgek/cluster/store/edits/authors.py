@@ -18,6 +18,7 @@ from edgek.cluster.store.api import Author
 from edgek.cluster.store.documents import is_user_object
 
 CLIENT, FILE, CONTROLLER = "client/", "file/", "controller/"  # A writer's name begins with one.
+GIT = f"{FILE}in "  # followed by a GitSource
 # The writer of the commits that the current task makes.
 WRITER: ContextVar[str] = ContextVar("writer", default="")
 
@@ -25,7 +26,7 @@ NAMES_MAX = 32  # for one object. Registers are never removed, so further writer
 NAME_CHARS_MAX = 100
 _BY = "by/"
 EDITED = "edited/"
-_PROGRAMS = (f"{CLIENT}system:", f"{FILE}in ")  # service accounts and GitSources
+_PROGRAMS = (f"{CLIENT}system:", GIT)  # service accounts and GitSources
 
 
 def is_person(writer: str) -> bool:

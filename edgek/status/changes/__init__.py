@@ -1,0 +1,1 @@
+"""Emits an Event for each change in what runs that no controller or pod worker reports."""
