@@ -120,9 +120,9 @@ HEAD = """Usage: edgek [--socket PATH] VERB [OPTIONS] [ARGS]...
   and Kubernetes manifests, undoes bad upgrades and protects their data.
 """
 FIRST_STEPS = """First steps:
-  sudo edgek adopt              take over the projects that Docker runs
   sudo edgek compose up -d      start or upgrade the project of this folder
-  sudo edgek apply -f FILE      create or update objects from manifests
+  sudo cp FILE /etc/edgek/      keep a manifest applied (once: edgek apply -f)
+  edgek help jobs               run a lab's jobs and parameter sweeps
   sudo edgek protect --to PATH  back up every project, now and every night
 """
 TAIL = """Options, before or after the verb:

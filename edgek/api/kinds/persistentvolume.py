@@ -178,6 +178,16 @@ class PersistentVolume(Object):
             return None
         return ObjectKey("PersistentVolumeClaim", ref.namespace or "", ref.name or "")
 
+    def has_generated_name(self) -> bool:
+        return self.metadata.name.startswith(("pvc-", "folder-"))
+
+    def title(self) -> str:
+        """Return what a message calls it: by its claim, if edgek has generated its own name."""
+        claim = self.claim_key()
+        if claim is not None and self.has_generated_name() and self.status.phase != "Released":
+            return f"the volume of claim {claim.namespace}/{claim.name}"
+        return f"volume {self.metadata.name}"
+
     def claim_uid(self) -> str:
         """Return the uid of the claim that it is or was bound to, or "" if it is free."""
         ref = self.spec.claim_ref

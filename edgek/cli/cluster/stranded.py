@@ -56,7 +56,7 @@ def lines(found: Doc) -> Iterator[str]:
             for each in snapshots
             if _claim(each) == claim and each["node"] != node
         ]
-        yield f"claim {claim} loses its volume {volume['name']}, which stays on {node}"
+        yield f"claim {claim} loses its volume, which stays on {node}"
         yield from (f"  left: {copy}" for copy in left)
         if not left:
             yield "  no copy on another node is known"

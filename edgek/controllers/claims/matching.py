@@ -101,19 +101,19 @@ def how_to_reuse(volume: PersistentVolume) -> str:
 
 def refusal(volume: PersistentVolume, node: Node) -> str:
     """Say why pods on the node cannot use the volume, in the scheduler's form, or return ""."""
-    name = volume.metadata.name
+    title = volume.title()
     if volume.node():
         here = volume.node() == node.metadata.name
-        return "" if here else f"node(s) didn't have volume {name}, which is on {volume.node()}"
+        return "" if here else f"node(s) didn't have {title}, which is on {volume.node()}"
     affinity = volume.spec.node_affinity
     if affinity is not None and affinity.required and not selects(affinity.required, node):
-        return f"node(s) didn't match the node affinity of volume {name}"
+        return f"node(s) didn't match the node affinity of {title}"
     if not volume.is_shared():
         return ""
     report = report_on(node, volume)
     if report is None:
-        return f"node(s) hadn't reported on volume {name} yet"
-    return f"node(s) couldn't reach volume {name} ({report.problem})" if report.problem else ""
+        return f"node(s) hadn't reported on {title} yet"
+    return f"node(s) couldn't reach {title} ({report.problem})" if report.problem else ""
 
 
 def allows(storage_class: StorageClass, node: Node) -> bool:

@@ -94,11 +94,10 @@ def folder_class(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
 
 
 def why_unsupported(volume: PersistentVolume, snapshot: Snapshot) -> str:
-    name = volume.metadata.name
     if volume.is_shared():
-        return f"volume {name} is on a file server, and only local volumes have replicas"
+        return f"{volume.title()} is on a file server, and only local volumes have replicas"
     problem = folders.why_fixed(volume, snapshot)
-    return f"volume {name} cannot have a replica: {problem}" if problem else ""
+    return f"{volume.title()} cannot have a replica: {problem}" if problem else ""
 
 
 def siblings(

@@ -222,7 +222,7 @@ async def _snapshot(context: Context, request: Request, action: str) -> Answer:
         raise BadRequest(f"{action}: expected a claim, not a volume")
     volume = lookup.volume(snapshot, subject_of(query))
     node = lookup.node_of(volume, snapshot, context.config.node_name)
-    what = f"volume {volume.metadata.name}"
+    what = volume.title()
     is_taken = (request.method, action) != ("POST", "snapshot") and name
     if is_taken and query.get("node", node) != node:
         what, node = f"snapshot {name}", query.get("node")

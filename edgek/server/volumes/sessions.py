@@ -46,7 +46,7 @@ async def access(context: Context, request: Request, verb: str) -> Answer:
     else:
         subject = lookup.volume(snapshot, subject_of(request.query))
         node = lookup.node_of(subject, snapshot, context.config.node_name)
-        what = f"volume {subject.metadata.name}"
+        what = subject.title()
     if is_elsewhere(context, request, node, what):
         return forward.socket(context, request, node, subprotocol)
     job = {"verb": verb, "node": node, "local": not (request.peer.node or request.peer.address)}

@@ -174,7 +174,7 @@ def _claims(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
         if volume is not None and volume.node():
             yield f"claim {name} has its volume on node {volume.node()}, which ties the pod to it"
         elif volume is not None:
-            yield f"claim {name} has the shared volume {volume.metadata.name}"
+            yield f"claim {name} has a shared volume"
 
 
 def _policies(pod: Pod, snapshot: Snapshot) -> Iterator[str]:

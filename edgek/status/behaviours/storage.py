@@ -241,7 +241,8 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict:
         return Verdict(UNSETTLED, reason, remedy=steps, told=words)
     where = f" on node {volume.node()}" if volume.node() else ""
     warnings = tuple(_stale_folders(claim, volume, snapshot))
-    return Verdict(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)
+    which = "its volume" if volume.has_generated_name() else f"volume {volume.key.name}"
+    return Verdict(SETTLED, f"bound to {which}{where}", warnings=warnings)
 
 
 def _stale_folders(
@@ -390,7 +391,7 @@ def _why_unreachable(volume: PersistentVolume, snapshot: Snapshot) -> str:
     if not reports or not all(report.problem for report in reports.values()):
         return ""
     node, report = next(iter(reports.items()))
-    return f"node {node} cannot use volume {volume.metadata.name}: {report.problem}"
+    return f"node {node} cannot use {volume.title()}: {report.problem}"
 
 
 def _settled(state: Verdict, obj: Object, now: float) -> Verdict:

@@ -341,7 +341,7 @@ class FolderRestore:
         """Return the volume's current version. Raises Conflict if it has been deleted."""
         latest = self._context.snapshot.get(PersistentVolume, "", volume.key.name)
         if latest is None:
-            raise Conflict(f"the volume {volume.key.name} was deleted meanwhile")
+            raise Conflict(f"{volume.title()} was deleted meanwhile")
         return latest
 
     async def _last_write_time(self, folder: PersistentVolume) -> float:

@@ -37,7 +37,7 @@ class Holds:
             current = [self.current(volume) for volume in volumes]
             for volume in current:
                 if volume.metadata.annotations.keys() & {HOLD, MOVE}:
-                    raise Conflict(f"the volume {volume.metadata.name} is being moved")
+                    raise Conflict(f"{volume.title()} is being moved")
             return switch.hold(current, holds.Hold(cause).encode(), self._context.snapshot)
 
         async def stop() -> None:
@@ -56,19 +56,19 @@ class Holds:
 
     def check_replaceable(self, volume: PersistentVolume) -> None:
         """Raise an error if edgek may not replace the volume's data, or not at present."""
-        name = volume.metadata.name
+        title = volume.title()
         marks = volume.metadata.annotations
         problem = folders.why_fixed(volume, self._context.snapshot)
         if not (directory_of(volume) or volume.is_folder()) or volume.is_shared() or problem:
             raise BadRequest(
-                f"edgek does not replace the files of volume {name}: {problem or 'it is shared'}",
+                f"edgek does not replace the files of {title}: {problem or 'it is shared'}",
                 hint="use a new claim, or copy the files with `edgek volume cp`",
             )
         if self._ledger.is_busy(volume.claim_uid()) or any(
             m in marks for m in (HOLD, MOVE, FROM_COPY)
         ):
             hint = "try again when that has ended"
-            raise Conflict(f"the volume {name} is being moved or replaced", hint=hint)
+            raise Conflict(f"{title} is being moved or replaced", hint=hint)
 
     def check_held(self, volumes: Sequence[PersistentVolume]) -> None:
         """Raise Conflict if the volumes' pods are no longer kept stopped."""

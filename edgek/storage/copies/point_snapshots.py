@@ -215,19 +215,19 @@ class Points:
                 basis=key.generation,
                 left_out=left_out,
             )
-            cost = await self._copies.workers.query(f"measure the volume {volume.key.name}", job)
+            cost = await self._copies.workers.query(f"measure {volume.title()}", job)
             findings.estimates[key] = Estimate(**cost)
         return findings.estimates[key]
 
     async def sub_folders(self, volume: PersistentVolume, left_out: Sequence[str]) -> list[Folder]:
         """Return the volume's largest folders, without those that are left out."""
-        what = f"measure the volume {volume.key.name}"
+        what = f"measure {volume.title()}"
         job = jobs.SUB_FOLDERS(folder=await self.directory(volume), left_out=left_out)
         return await self._copies.workers.query(what, job)
 
     async def unportable(self, volume: PersistentVolume) -> str:
         """Describe the volume's metadata that no copy can have, or return ""."""
-        what = f"examine the volume {volume.key.name}"
+        what = f"examine {volume.title()}"
         job = jobs.UNPORTABLE(folder=await self.directory(volume), only=volume.only())
         return await self._copies.workers.query(what, job)
 

@@ -77,7 +77,7 @@ class Sending:
         With `stage`, the previous copy stays in place until `switch`. Only then may the pause of a
         copy on another node raise NotPaused, since a node of 2026.12.6 has to store that pass.
         """
-        what = f"copy the volume {volume.metadata.name} to node {node}"
+        what = f"copy {volume.title()} to node {node}"
         if (claim := claims.claim_of(volume, self._context.snapshot)) and is_of_compose(claim):
             what = f"copy {claim_title(*claim.key[1:], self._context.snapshot)} to host {node}"
         if (node, valid_name(name)) in self._sending:

@@ -103,7 +103,7 @@ class Directories:
         is_rewinding = pv.REWINDING in marks or pv.REWINDING in volume.metadata.annotations
         if is_rewound or is_rewinding:
             hint = "try again when that has ended"
-            raise Unavailable(f"the volume {volume.key.name} is being restored", hint=hint)
+            raise Unavailable(f"{volume.title()} is being restored", hint=hint)
 
     @contextmanager
     def writing(self, volume: PersistentVolume) -> Iterator[None]:
@@ -112,7 +112,9 @@ class Directories:
         name = volume.metadata.name
         scope = trio.CancelScope()
         latest = self._context.snapshot.get(PersistentVolume, "", name)
-        refusal = Conflict(f"volume {name} is being moved or replaced", hint="try again afterwards")
+        refusal = Conflict(
+            f"{volume.title()} is being moved or replaced", hint="try again afterwards"
+        )
         if latest is None or latest.metadata.annotations.keys() & BUSY:
             raise refusal
         self._writers[scope] = name
@@ -197,7 +199,7 @@ class Directories:
         if source is None or not source.path.startswith("/"):
             raise Unavailable(f"the volume {name} has no absolute hostPath or local path")
         if not volume.is_shared() and volume.node() != self._context.config.node_name:
-            raise Unavailable(f"the volume {name} is not on this node")
+            raise Unavailable(f"{volume.title()} is not on this node")
         return _normalized_path(source.path)
 
     async def inspect_directory(

@@ -92,7 +92,7 @@ def node_of(volume: PersistentVolume, snapshot: Snapshot, me: str) -> str:
 def require_writable(volume: PersistentVolume) -> None:
     """Raise BadRequest if the volume is declared read-only."""
     if volume.spec.nfs is not None and volume.spec.nfs.read_only:
-        raise BadRequest(f"volume {volume.metadata.name} is read-only")
+        raise BadRequest(f"{volume.title()} is read-only")
 
 
 async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path:
@@ -103,13 +103,11 @@ async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path
     marks = volume.metadata.annotations
     if volume.only():  # The rest of its directory is not the claim's.
         where = f"{volume.data_path()} on node {volume.node()}"
-        raise BadRequest(f"volume {volume.metadata.name} is the file {where}", hint="open it there")
+        raise BadRequest(f"{volume.title()} is the file {where}", hint="open it there")
     if writes:
         require_writable(volume)
     if (writes and HOLD in marks) or (prepares and MOVE in marks):
-        raise Conflict(
-            f"volume {volume.metadata.name} is being moved or replaced", hint="try again afterwards"
-        )
+        raise Conflict(f"{volume.title()} is being moved or replaced", hint="try again afterwards")
     volumes = await node_volumes(context)
     is_new = volume.is_provisioned() and CREATED not in marks
     root = await volumes.ensure(volume) if prepares or is_new else volumes.path_of(volume)

@@ -263,4 +263,4 @@ class Stopper:
             with suppress(Conflict):
                 await context.store.commit(writes)
             await context.cache.wait_revision(context.store.revision())
-        raise Conflict(f"the volume {volume.key.name} keeps changing")
+        raise Conflict(f"{volume.title()} keeps changing")

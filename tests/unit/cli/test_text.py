@@ -441,6 +441,7 @@ def test_the_first_screen_of_the_overview_is_for_the_owner_of_projects():
     assert verbs >= {"adopt", "compose", "status", "update", "project", "protect", "restore"}
     assert len(verbs) == 12
     assert "First steps:" in screen
+    assert all(words in "\n".join(screen) for words in ("/etc/edgek", "a lab's jobs", "--to PATH"))
 
 
 def test_progress_in_a_pipe_is_news_only(capsys):

@@ -47,7 +47,7 @@ def test_it_names_what_is_stranded_and_what_is_left(remove):
     assert "no copy on another node is known" in remove("n2", yes=True)
     copied(remove.bench, "n3")
     said = remove("n2", yes=True)
-    assert "claim default/data loses its volume pvc-" in said
+    assert "claim default/data loses its volume, which stays on" in said
     assert "left: the replica spare on node n3, with the data of 20" in said
     assert "edgek volume recover default/data" in said
     assert "claim default/data loses its snapshot monday" in said

@@ -246,7 +246,7 @@ CASES = (
     Case(
         kind="PersistentVolumeClaim", name="data", field="`volumeName`", when=NO_VOLUME,
         healthy=IN_USE, broken=volume_says(problem="it is missing"), mended=volume_says(),
-        words="cannot use volume",
+        words="cannot use the volume of claim default/data",
     ),
     Case(
         kind="PersistentVolumeClaim", name="data", field="`volumeName`", when=NO_VOLUME,
