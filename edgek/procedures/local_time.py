@@ -41,12 +41,14 @@ def show(moment: str | float | datetime) -> str:
     return f"{moment.astimezone():%Y-%m-%d %H:%M:%S %Z}"
 
 
-def parse(text: str, now: datetime) -> datetime:
-    """Return the past moment that a text names. A day alone means its end. Raises Failure."""
+def parse(text: str, now: datetime, *, day_begins: bool = False) -> datetime:
+    """Return the past moment that a text names. Raises Failure.
+
+    A day alone means its end, or with `day_begins` its start."""
     words = " ".join(text.lower().replace(",", " ").split())
     try:
         # In the first and the last year, a moment may not exist in the local zone.
-        moment = _moment(words, now.astimezone()).astimezone()
+        moment = _moment(words, now.astimezone(), day_begins).astimezone()
     except Failure, OverflowError, OSError, ValueError:
         raise Failure(f"cannot read the time {text!r}", f"write it like {_EXAMPLES}") from None
     if moment > now:
@@ -54,7 +56,7 @@ def parse(text: str, now: datetime) -> datetime:
     return moment
 
 
-def _moment(words: str, now: datetime) -> datetime:
+def _moment(words: str, now: datetime, day_begins: bool) -> datetime:
     if words == "now":
         return now
     if words.endswith(" ago"):
@@ -64,6 +66,8 @@ def _moment(words: str, now: datetime) -> datetime:
     parts = _DAY_AND_CLOCK.fullmatch(words)
     if parts is None:
         day = _day(words, now.date())
+        if day_begins:
+            return datetime.combine(day, time.min).astimezone()
         return now if day == now.date() else datetime.combine(day, _END_OF_DAY).astimezone()
     local = datetime.combine(_day(parts[1] or "today", now.date()), _clock(parts[2]))
     if not parts[1] and local.astimezone() > now:

@@ -200,6 +200,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.autoscaling import serve
         case "loops":
             from edgek.server.native.loops import serve
+        case "timeline":
+            from edgek.server.native.timeline import serve
         case "inspect":
             from edgek.server.native.inspection import serve
         case "notify":

@@ -93,6 +93,11 @@ def _explain(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Ac
     yield Access.to("get", named(route)[1]) if len(route.rest) == 3 else ADMINISTER
 
 
+def _timeline(route: ApiRoute, request: Request, rights: Rights) -> Iterator[Access]:
+    if route.rest:  # That of the site has only what the client may see.
+        yield from _explain(route, request, rights)
+
+
 def _conflicts(_route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
     """A restore brings back a value that admission does not see."""
     if request.method == "POST":
@@ -198,6 +203,7 @@ RULES: dict[str, Rule] = {
     "watches": _for_each_object,
     "conflicts": _conflicts,
     "why": _explain,
+    "timeline": _timeline,
     "describe": _explain,
     "inspect": _explain,
     "plan": _explain,

@@ -8,6 +8,7 @@
     /apis/edgek.dev/v1/{apply,status,why,describe}/...  edgek's own verbs
     /apis/edgek.dev/v1/{cluster,tokens,join,...}/...    cluster administration
     /apis/edgek.dev/v1/{loops,notify}/...               control loops, and test messages
+    /apis/edgek.dev/v1/timeline[/KIND/NS/NAME]          what has happened
     /apis/edgek.dev/v1/{inspect,plan}/...               the dashboard's object view and actions
     /apis/edgek.dev/v1/{edit,drain}/...                 the dashboard's editor, and its drain
     /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
@@ -198,7 +199,7 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> ApiRout
             return ApiRoute("pulls", rest=rest)
         case ("data", "next-point" | "point-size" | "unportable"):
             _allow(method, ("GET",))
-        case ("loops", *_):
+        case ("loops" | "timeline", *_):
             _allow(method, ("GET", "HEAD"))
         case ("backup" | "failovers", _) | ("edit", *_):
             _allow(method, ("GET", "POST"))

@@ -10,6 +10,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import complete, options
+from edgek.cli.inspect import since as past
 from edgek.cli.output import formats as output
 from edgek.cli.output import project_page, reports
 from edgek.cli.output.status_page import lines
@@ -26,6 +27,7 @@ edgek status
 edgek status blog          only this Compose project
 edgek status --all         also every object that has not settled
 edgek status -v            also the healthy parts of this host, and their counters
+edgek status --since 12h   what has happened
 edgek status -w            keep it up to date
 edgek status -o json
 """)
@@ -42,9 +44,19 @@ edgek status -o json
     shell_complete=complete.namespaces,
     help="Show only this Compose project. JSON and YAML stay whole.",
 )
+@past.since_option
 @reports.verbose_option
 @reports.form_option
-def status(name: str, every: bool, watch: bool, project: str, verbose: bool, form: str) -> None:
+def status(
+    *,
+    name: str,
+    every: bool,
+    watch: bool,
+    project: str,
+    since: past.Since | None,
+    verbose: bool,
+    form: str,
+) -> None:
     """Show the projects and what needs doing, the cluster's state, and this host's faults.
 
     In JSON, an entry of `unsettled` has `remedy`, `warnings` and `findings` only if there are any.
@@ -54,6 +66,11 @@ def status(name: str, every: bool, watch: bool, project: str, verbose: bool, for
     if name and project and name != project:
         raise click.UsageError("give either PROJECT or -n PROJECT")
     client, project = Client(), name or project
+    if since is not None:
+        past.refuse_watch(watch)
+        subject = past.project(project) if project else None
+        past.tell(client, subject, "", {**since, **(past.WHOLE if every else {})}, form)
+        return
     path = f"{PATH}?all={str(every or form != 'text').lower()}"
     if form == "text":
         path += "&projects=true"

@@ -31,7 +31,7 @@ def of_one(project: Overview, report: Entry, *, with_choices: bool = False) -> l
     """Return the part of the agent's status document that concerns this project."""
     name = project["name"]
     out = _table([project])
-    own = _distinct(cause for cause in report["causes"] if _concerns(cause, name))
+    own = _distinct(cause for cause in report["causes"] if concerns(cause, name))
     out += (line for cause in own for line in _paragraph(cause, with_choices=with_choices))
     notes = []
     if name in report.get("probation", ()):
@@ -43,7 +43,7 @@ def of_one(project: Overview, report: Entry, *, with_choices: bool = False) -> l
         notes.append(f"{name} waits for the part-time host {host}, which is off.")
     if not own and not notes:
         notes.append(f"Nothing needs doing for {name}.")
-    others = [cause for cause in report["causes"] if not _concerns(cause, name)]
+    others = [cause for cause in report["causes"] if not concerns(cause, name)]
     if count := sum(cause["state"] == "Unsettled" for cause in others):
         notes.append(f"`edgek status` shows {counted(count, 'problem')} elsewhere.")
     return [*out, "", *notes] if notes else out
@@ -54,7 +54,7 @@ def _distinct(causes: Iterable[Entry]) -> list[Entry]:
     return list({tuple(_paragraph(it, with_choices=True)): it for it in causes}.values())
 
 
-def _concerns(cause: Entry, project: str) -> bool:
+def concerns(cause: Entry, project: str) -> bool:
     if project in cause.get("message", {}).get("projects", ()):
         return True
     return any(key["namespace"] == project for key in (cause, *cause["affects"]))

@@ -78,7 +78,7 @@ async def status(
     was."""
     view, now = moment(context)
     whole, turn = await in_turns(judging_all(view, now)), TimeSlice()
-    whole = whole if context.rights is None else _visible(context, whole)
+    whole = whole if context.rights is None else visible(context, whole)
     entries = []
     for key, verdict in whole.objects if every else whole.objects[:UNSETTLED_MAX]:
         await turn.rest()
@@ -186,7 +186,7 @@ def _data(context: Context) -> Document:
     return {"data": counts} if found else {}
 
 
-def _visible(context: Context, whole: Summary) -> Summary:
+def visible(context: Context, whole: Summary) -> Summary:
     """The cluster's state, with only the objects that the client may get."""
     part = summarise(item for item in whole.objects if context.may("get", item[0]))
     reason = part.reason if part.state == whole.state else HIDDEN

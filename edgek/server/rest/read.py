@@ -167,6 +167,7 @@ def as_list(kind: str, version: str, meta: Document, items: Sequence[Document]) 
 async def list_(context: Context, route: ApiRoute, request: Request) -> Answer:
     kind, query = kind_of(route), request.query
     selection = Selection.of(route, query).within(context.rights, "list")
+    selection, request = await cluster_events.with_owned(context, selection, request)
     want = wanted(request)
     if want.shape not in ("Table", "Text") and context.cache.snapshot.has(ProjectHistory):
         selection = selection.without_history()

@@ -37,6 +37,7 @@ class Selection:
     fields: FieldQuery
     withheld: Callable[[ObjectKey], str] | None = None  # why the client does not get an object
     omits_history: bool = False
+    narrowed: Callable[[Document], bool] | None = None  # a test that no selector can express
 
     @classmethod
     def of(cls, route: ApiRoute, query: Query) -> Selection:
@@ -77,13 +78,15 @@ class Selection:
     @property
     def everything(self) -> bool:
         has_selectors = self.labels.requirements or self.fields.terms
-        return not (has_selectors or self.withheld or self.omits_history)
+        return not (has_selectors or self.withheld or self.omits_history or self.narrowed)
 
     def selects(self, doc: Document) -> bool:
         meta = doc["metadata"]
         if self.withheld and self.withheld(ObjectKey(self.kind, meta["namespace"], meta["name"])):
             return False
         if self.omits_history and _is_of_history(doc):
+            return False
+        if self.narrowed and not self.narrowed(doc):
             return False
         return self.labels(doc) and self.fields(doc)
 

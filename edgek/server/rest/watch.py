@@ -46,8 +46,9 @@ CONTENT_TYPE = "application/json;stream=watch"
 
 async def watch(context: Context, route: ApiRoute, request: Request) -> Stream:
     """Raises Compacted (410) when the asked revision is no longer kept, or never was ours."""
+    selection = Selection.of(route, request.query).within(context.rights, "watch")
+    selection, request = await cluster_events.with_owned(context, selection, request)
     query = request.query
-    selection = Selection.of(route, query).within(context.rights, "watch")
     since = parse_revision(query.get("resourceVersion"))
     timeout_s = query.integer("timeoutSeconds") or math.inf  # 0, too: as long as it is wanted
     initial = query.flag("sendInitialEvents") if query.all("sendInitialEvents") else not since

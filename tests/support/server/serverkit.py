@@ -351,6 +351,7 @@ async def serving(
     tags=None,
     pod_paths=None,
     images=None,
+    past=None,
     node="n1",
     level=trio.lowlevel.checkpoint,
     now=time.time,
@@ -370,6 +371,7 @@ async def serving(
             context = Context(
                 made, store, cache, pod_io, status, level, now, cluster=cluster, remote=remote,
                 volumes=volumes, port=port, tags=tags, pod_paths=pod_paths, images=images,
+                past=past,
             )  # fmt: skip
             server = await nursery.start(task.run, context)
             world = ApiServer(made, store, cache, pod_io, server, nursery)

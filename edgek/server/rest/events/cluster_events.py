@@ -51,6 +51,17 @@ def others(context: Context, request: Request) -> tuple[str, ...]:
     return tuple(name for name in names if name != context.config.node_name)
 
 
+async def with_owned(
+    context: Context, selection: Selection, request: Request
+) -> tuple[Selection, Request]:
+    """Add the Events of the selected object's parts, if the query has `owned=true`."""
+    if selection.kind != "Event" or not request.query.flag("owned"):
+        return selection, request
+    from edgek.server.rest.events import owned  # An idle agent does not need it.
+
+    return await owned.widened(context, selection, request)
+
+
 async def gather(
     context: Context, nodes: tuple[str, ...], selection: Selection, query: Query
 ) -> Gathered:

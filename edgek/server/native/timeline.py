@@ -1,0 +1,154 @@
+"""Serves GET /apis/edgek.dev/v1/timeline[/KIND/NAMESPACE/NAME]: what has happened.
+
+Besides `sinceSeconds` or `sinceTime`, the query may have `limit` for the number of entries, and
+`warnings=true` for those alone.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cache
+
+import trio
+
+from edgek.api.answers.timeline import Entry, Timeline
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.registry import KINDS
+from edgek.cluster.journal.occurrence import Past
+from edgek.controllers.access.authorizer import Access
+from edgek.controllers.settled import SETTLED, summarise
+from edgek.errors import BadRequest, EdgekError, NotFound, PeerUnavailable
+from edgek.server.context import Context, caught_up, named, not_found
+from edgek.server.http.messages import Query, Reply, Request, Stream
+from edgek.server.moment import Moment, moment
+from edgek.server.native import insight
+from edgek.server.routes import ApiRoute
+from edgek.server.streams import pods
+from edgek.status.behaviours.registry import judging, judging_all
+from edgek.status.printers.ages import seconds_of
+from edgek.status.timeline import story
+from edgek.status.timeline.runs import Run
+from edgek.status.timeline.scope import SITE, Reader
+from edgek.util.classes import evolve
+from edgek.util.humanize import abridged
+from edgek.util.tasks.timeslice import in_turns
+
+DELETED = "Deleted"
+SITE_ENTRIES = 20  # a screen
+OBJECT_ENTRIES = 40
+ENTRIES_MAX = 2000
+QUOTES_MAX = 3
+QUOTE_WAIT_S = 0.25  # for all of them
+QUOTE_BYTES_MAX = 4096
+QUOTE_CHARS_MAX = 160
+
+
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
+    subject, query = named(route)[1] if route.rest else SITE, request.query
+    since = _since(query, context.now())
+    limit = query.integer("limit", least=1) or (OBJECT_ENTRIES if route.rest else SITE_ENTRIES)
+    namespace = subject.name if subject.kind == "Namespace" else subject.namespace
+    if namespace:
+        context.require("list", ObjectKey("Event", namespace, ""))
+    past = await _past(context, namespace, since)
+    await caught_up(context)
+    at = moment(context)
+    asked = story.Question(
+        subject, _reader(context), min(limit, ENTRIES_MAX), query.flag("warnings")
+    )
+    told = await in_turns(story.telling(asked, past, at.view))
+    state, reason = await _state(context, subject, at)
+    if state == DELETED and not told.knows_subject and not any(gap.host for gap in past.gaps):
+        raise _unknown(subject)
+    with trio.move_on_after(QUOTE_WAIT_S):
+        async with trio.open_nursery() as nursery:
+            for entry, run in told.runs[:QUOTES_MAX]:
+                if run.host not in at.view.presence.away:
+                    nursery.start_soon(_quote, context, request, entry, run)
+    last_run = told.runs[0][1] if told.runs else None
+    answer = Timeline(
+        subject=story.subject_of(subject),
+        since=times.epoch_to_wire(since),
+        now=times.epoch_to_wire(at.now),
+        entries=told.entries,
+        leftOut=told.left_out,
+        missing=told.missing,
+        state=state,
+        reason="" if state == SETTLED else reason,
+        next=story.next_step(subject, state, last_run, at.view),
+    )
+    return Reply.json(answer)
+
+
+def _since(query: Query, now: float) -> float:
+    seconds = query.integer("sinceSeconds", least=1)
+    at = seconds_of(query.get("sinceTime")) if seconds is None else now - min(seconds, now)
+    if at is None:
+        raise BadRequest("read query: expected sinceSeconds, or sinceTime in RFC 3339")
+    return max(0.0, at)
+
+
+async def _past(context: Context, namespace: str, since: float) -> Past:
+    if context.past is None:
+        raise PeerUnavailable("tell what has happened: this agent keeps no journal of events")
+    return await context.past(namespace, since)
+
+
+def _reader(context: Context) -> Reader:
+    rights = context.rights
+    return Reader(
+        may_list_events=cache(lambda where: context.may("list", ObjectKey("Event", where, ""))),
+        may_read_logs=lambda pod: rights is None or rights.allows(Access.to("get", pod, "log")),
+        may_get=cache(lambda key: context.may("get", key)),
+        sees_hosts=rights is None or rights.may_see_hosts(),
+    )
+
+
+async def _state(context: Context, subject: ObjectKey, at: Moment) -> tuple[str, str]:
+    """Return the state and its reason. A project's are those of the objects in it."""
+    if subject != SITE:
+        if (obj := at.view.find(subject)) is None:
+            return DELETED, ""
+        if subject.kind != "Namespace" or obj.metadata.deletion_timestamp:
+            verdict = await in_turns(judging(obj, at.view, at.now))
+            return verdict.state, verdict.reason
+    whole = await in_turns(judging_all(at.view, at.now))
+    if subject != SITE:
+        inside = (it for it in whole.objects if it[0].namespace == subject.name)
+        whole = summarise(it for it in inside if context.may("get", it[0]))
+    elif context.rights is not None:
+        whole = insight.visible(context, whole)
+    return whole.state, whole.reason
+
+
+def _unknown(subject: ObjectKey) -> NotFound:
+    message = not_found(KINDS.by_name[subject.kind], subject.name).message
+    error = NotFound(message, hint="no event since then names it either; check the name and -n")
+    error.facts = {"cause": "NoHistory"}
+    return error
+
+
+async def _quote(context: Context, request: Request, entry: Entry, run: Run) -> None:
+    """Add the last line of the run's log, if that can still be read."""
+    route = ApiRoute("log", KINDS.by_name["Pod"], run.pod.namespace, run.pod.name, "log")
+    wanted = {
+        "container": run.container,
+        "previous": str(run.is_previous).lower(),
+        "tailLines": "1",
+        "limitBytes": str(QUOTE_BYTES_MAX),
+    }
+    path = f"/api/v1/namespaces/{run.pod.namespace}/pods/{run.pod.name}/log"
+    asking = evolve(
+        request, method="GET", path=path, query=Query(tuple(wanted.items())), headers={}
+    )
+    line = bytearray()
+
+    async def take(chunk: bytes) -> None:
+        line.extend(chunk[: QUOTE_BYTES_MAX - len(line)])
+
+    with suppress(EdgekError):
+        answer = await pods.log(context, route, asking)
+        if isinstance(answer, Stream):
+            await answer.produce(take)
+            entry["quote"] = abridged(line.decode(errors="replace").strip(), QUOTE_CHARS_MAX)

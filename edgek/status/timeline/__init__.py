@@ -1,0 +1,1 @@
+"""Turns the journal of Events into a short story. Pure."""

@@ -1,0 +1,84 @@
+"""Makes one line of several hosts' reports that a host has gone, and one of its return."""
+
+from __future__ import annotations
+
+from edgek.api import event_facts as facts
+from edgek.cluster.journal.occurrence import Occurrence
+from edgek.status.timeline import sentences
+from edgek.status.timeline.line import Line
+
+REASONS = frozenset({facts.HOST_GONE, facts.HOST_BACK, facts.BOOTED, facts.AGENT_STARTED})
+SAME_RETURN_MS = 120_000  # A start so soon after a host's return is the cause of it.
+
+
+class Absences:
+    """Takes the occurrences of `REASONS` in order.
+
+    A reporter that was cut off may be the one that is away. Its reports are dropped if the others
+    say so."""
+
+    def __init__(self) -> None:
+        self._gone: dict[str, Line] = {}
+        self._back: dict[str, Line] = {}  # the return of each host that has not gone since
+        self._misled: set[tuple[str, str]] = set()  # reporter and host of each dropped report
+
+    def take(self, it: Occurrence) -> Line | None:
+        """Return a new line, unless an earlier one tells it."""
+        line = Line(it, it, it.about.name, sentences.of(it, with_namespace=False), it.count)
+        if it.reason == facts.HOST_GONE:
+            return self._take_going(line)
+        return self._take_return(line) if it.reason == facts.HOST_BACK else self._take_start(line)
+
+    def _take_going(self, line: Line) -> Line | None:
+        it = line.first
+        if not _is_cut_off(it):
+            self._drop_reports_of(line.host)
+        elif (own := self._gone.get(it.host)) and not _is_cut_off(own.last):
+            self._misled.add((it.host, line.host))
+            return None
+        if known := self._gone.get(line.host):
+            if not _is_cut_off(it):
+                known.last = it
+            if it.facts.get(facts.CAUSE) == facts.SHUT_DOWN and facts.UNSEEN not in it.facts:
+                known.text = line.text
+            return None
+        self._back.pop(line.host, None)
+        self._gone[line.host] = line
+        return line
+
+    def _drop_reports_of(self, reporter: str) -> None:
+        for host, line in list(self._gone.items()):
+            if line.last.host == reporter and _is_cut_off(line.last):
+                line.is_dropped = True
+                self._misled.add((reporter, host))
+                del self._gone[host]
+
+    def _take_return(self, line: Line) -> Line | None:
+        it, gone = line.first, self._gone.pop(line.host, None)
+        was_misled = (it.host, line.host) in self._misled
+        self._misled.discard((it.host, line.host))
+        if gone is None and (was_misled or _is_cut_off(it) or line.host in self._back):
+            return None
+        self._back[line.host] = line
+        if gone and _is_cut_off(gone.last) and facts.UNSEEN in gone.last.facts:
+            gone.is_dropped = line.is_dropped = True  # Its reporter was only the first to start.
+        return line
+
+    def _take_start(self, line: Line) -> Line | None:
+        it, back = line.first, self._back.get(line.host)
+        if self._gone.pop(line.host, None):
+            line.text = sentences.of_return(it)
+        elif back and not back.is_dropped and _explains(it, back.last):
+            back.text, back.last = sentences.of_return(it), it
+            return None
+        self._back[line.host] = line
+        return line
+
+
+def _explains(start: Occurrence, report: Occurrence) -> bool:
+    is_soon = start.stamp.wall_ms - report.stamp.wall_ms <= SAME_RETURN_MS
+    return is_soon and report.reason == facts.HOST_BACK
+
+
+def _is_cut_off(report: Occurrence) -> bool:
+    return report.facts.get(facts.CUT_OFF) == facts.TRUE

@@ -1,0 +1,154 @@
+"""The story that is made of the journal's occurrences."""
+
+import itertools
+
+import pytest
+
+from edgek.api import event_facts as facts
+from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.journal.occurrence import Gap, GapCause, Subject
+from edgek.status.timeline import story
+from edgek.status.timeline.scope import SITE, Reader
+from edgek.util.tasks.sliced import at_once
+from tests.support.occurrences import COLLECTOR, Night, bad_night
+
+ROOT = Reader(lambda _: True, lambda _: True, lambda _: True, True)
+KEY = ObjectKey("Deployment", "shop", "collector")
+SWEEP = Subject("Job", "lab", "sweep")
+CUT_OFF = {"cut_off": facts.TRUE}
+
+
+def tell(night, subject=SITE, limit=20):
+    question = story.Question(subject, ROOT, limit)
+    return at_once(story.telling(question, night.past(), Cache().snapshot))
+
+
+def said(night, subject=SITE, limit=20):
+    return [(it["host"], it["text"], it["count"]) for it in tell(night, subject, limit).entries]
+
+
+def test_a_sweep_is_a_few_lines():
+    night = Night()
+    night.change("01:00", SWEEP, action=facts.CREATED)
+    for index in range(1000):
+        host, name = f"bench{index % 3}", f"sweep-{index}"
+        for reason in ("Scheduled", "Pulled", "Created", "Started"):
+            night.of_pod("01:01", host, reason, name, SWEEP)
+        night.of_pod("01:01", host, "Unheard", name, SWEEP, message=name, warning=True)
+        night.exit("01:02", host, int(index % 25 == 0), SWEEP, name=name)
+    night.add("02:00", "a", SWEEP, "Limit", message="Too many failed.", outcome=facts.FAILED)
+    assert said(night) == [
+        ("cellar", "root created Job lab/sweep", 1),
+        ("", "Job lab/sweep: sweep-0", 1000),
+        ("", "A pod of Job lab/sweep exited with code 1", 40),
+        ("", "Job lab/sweep failed: Too many failed", 1),
+    ]
+
+
+def test_a_repeat_does_not_fold_across_a_change():
+    night = Night()
+    night.exit("01:00", "attic")
+    night.exit("01:01", "attic")
+    night.change("01:02", image="c:2")
+    night.exit("01:03", "attic")
+    night.of_host("01:04", "attic", facts.DISK_FULL)
+    night.exit("01:05", "attic")
+    night.exit("01:06", "attic", 137, oom=facts.TRUE)
+    assert [count for *_, count in said(night)] == [2, 1, 1, 1, 1, 1]
+    assert said(night, KEY)[-1][1] == "collector ran out of memory and was killed"
+
+
+@pytest.mark.parametrize("going", list(itertools.permutations(range(4))))
+def test_a_host_that_was_cut_off_does_not_make_the_others_absent(going):
+    pairs = [("attic", "cellar"), ("attic", "roof"), ("cellar", "attic"), ("roof", "attic")]
+    for coming in itertools.permutations(pairs):
+        night = Night()
+        for host, by in (pairs[index] for index in going):
+            night.of_host("01:00", host, facts.HOST_GONE, by, **(CUT_OFF if by == "attic" else {}))
+        for host, by in coming:
+            night.of_host("02:00", host, facts.HOST_BACK, by)
+        assert said(night) == [
+            ("attic", "The host went silent", 1),
+            ("attic", "The host is back", 1),
+        ]
+
+
+def test_the_last_host_tells_of_the_others():
+    night = Night()
+    night.of_host("01:00", "roof", facts.HOST_GONE, "attic", cause=facts.SHUT_DOWN)
+    night.of_host("02:00", "cellar", facts.HOST_GONE, "attic", **CUT_OFF)
+    night.of_host("03:00", "cellar", facts.HOST_BACK, "attic")
+    night.of_host("03:00", "cellar", facts.BOOTED)
+    night.of_host("03:01", "roof", facts.HOST_GONE, "cellar", unseen=facts.TRUE)
+    assert said(night) == [
+        ("roof", "The host was shut down", 1),
+        ("cellar", "The host went silent", 1),
+        ("cellar", "The host is back, after a boot", 1),
+    ]
+
+
+def test_the_order_is_the_journals_and_a_clock_that_went_back_is_said():
+    night = Night()
+    night.exit("05:00", "attic", 1)
+    night.exit("04:00", "attic", 2)
+    first, note, second = (text for _, text, _ in said(night))
+    assert (first[-1], second[-1]) == ("1", "2")
+    assert note.startswith("The times go back here")
+    night = Night()
+    night.exit("05:00", "attic", 1)
+    night.of_host("04:00", "attic", facts.CLOCK_JUMPED, step_s=-3600)
+    night.exit("04:01", "attic", 2)
+    assert [text for _, text, _ in said(night)][1:-1] == ["The host's clock went back by 1 h"]
+
+
+def test_a_screen_keeps_what_matters_and_counts_the_rest():
+    night = Night()
+    night.exit("00:30", "attic", 9, Subject("Deployment", "shop", "quiet"), name="quiet-1")
+    for _ in range(50):
+        night.of_host("01:00", "roof", facts.HOST_GONE, "attic")
+        night.of_host("01:00", "roof", facts.HOST_BACK, "attic")
+    night.of_host("01:30", "roof", facts.HOST_GONE, "attic")
+    for code in range(1, 101):
+        night.exit("02:00", "attic", code)
+    lines = said(night, limit=10)
+    assert (len(lines), tell(night, limit=10).left_out) == (10, 95)
+    assert lines[0][1] == "shop/quiet exited with code 9"
+    assert [(text, count) for host, text, count in lines if host == "roof"] == [
+        ("The host went silent", 50),
+        ("The host is back", 49),
+        ("The host is back", 1),
+        ("The host went silent", 1),
+    ]
+
+
+def test_a_run_of_a_cronjob_has_its_own_story():
+    night, nightly = Night(), Subject("CronJob", "lab", "nightly")
+    for run, code in (("nightly-11", 3), ("nightly-12", 4)):
+        night.exit("01:00", "attic", code, nightly, name=f"{run}-x")
+        night.add("01:01", "a", Subject("Job", "lab", run), "L", owner=nightly, outcome="failed")
+    assert [text for _, text, _ in said(night, ObjectKey("Job", "lab", "nightly-11"))] == [
+        "A pod of CronJob nightly exited with code 3",
+        "A run of CronJob nightly failed: L",
+    ]
+
+
+def test_a_hosts_story_has_its_pods_and_no_other_host():
+    reasons = [it["reason"] for it in tell(bad_night(), ObjectKey("Node", "", "attic")).entries]
+    assert reasons == [facts.DISK_FULL, facts.EXITED, facts.HOST_GONE, facts.MOVED, facts.BOOTED]
+
+
+def test_no_log_is_offered_that_shows_a_later_run():
+    night = Night()
+    night.exit("01:00", "attic")
+    assert [run.pod.name for _, run in tell(night).runs] == ["collector-1"]
+    night.of_pod("01:01", "attic", "Started")
+    assert tell(night).runs == []
+
+
+@pytest.mark.parametrize("cause", GapCause)
+def test_each_gap_is_told_once_to_whom_it_concerns(cause):
+    night = Night()
+    night.gaps += (Gap(host=host, cause=cause, owner=COLLECTOR) for host in "ab")
+    assert len(tell(night, KEY).missing) == 1
+    assert tell(night, KEY._replace(name="other")).missing == []
