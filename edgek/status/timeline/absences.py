@@ -2,13 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from edgek.api import event_facts as facts
 from edgek.cluster.journal.occurrence import Occurrence
 from edgek.status.timeline import sentences
 from edgek.status.timeline.line import Line
+from edgek.util.classes import evolve
+from edgek.util.tasks.sliced import Sliced
 
 REASONS = frozenset({facts.HOST_GONE, facts.HOST_BACK, facts.BOOTED, facts.AGENT_STARTED})
 SAME_RETURN_MS = 120_000  # A start so soon after a host's return is the cause of it.
+SAME_LOSS_MS = 120_000  # Hosts that lose each other notice it within this time.
+
+
+def marking_cut_off(occurrences: Sequence[Occurrence]) -> Sliced[list[Occurrence]]:
+    """A host that is cut off loses the others one by one, and knows it only at the last ones."""
+    marked, cut_off_at = [], dict[str, int]()
+    for it in reversed(occurrences):
+        is_going = it.reason == facts.HOST_GONE
+        if is_going and _is_cut_off(it):
+            cut_off_at[it.host] = it.stamp.wall_ms
+        is_early = it.host in cut_off_at and cut_off_at[it.host] - it.stamp.wall_ms <= SAME_LOSS_MS
+        is_doubted = is_going and is_early and it.facts.get(facts.CAUSE) != facts.SHUT_DOWN
+        marked.append(
+            evolve(it, facts={**it.facts, facts.CUT_OFF: facts.TRUE}) if is_doubted else it
+        )
+        yield
+    return marked[::-1]
 
 
 class Absences:
@@ -32,7 +53,7 @@ class Absences:
     def _take_going(self, line: Line) -> Line | None:
         it = line.first
         if not _is_cut_off(it):
-            self._drop_reports_of(line.host)
+            self._drop_reports_of(line.host, it.stamp.wall_ms)
         elif (own := self._gone.get(it.host)) and not _is_cut_off(own.last):
             self._misled.add((it.host, line.host))
             return None
@@ -46,9 +67,10 @@ class Absences:
         self._gone[line.host] = line
         return line
 
-    def _drop_reports_of(self, reporter: str) -> None:
+    def _drop_reports_of(self, reporter: str, lost_at_ms: int) -> None:
         for host, line in list(self._gone.items()):
-            if line.last.host == reporter and _is_cut_off(line.last):
+            is_recent = lost_at_ms - line.first.stamp.wall_ms <= SAME_LOSS_MS
+            if is_recent and line.last.host == reporter and _is_cut_off(line.last):
                 line.is_dropped = True
                 self._misled.add((reporter, host))
                 del self._gone[host]

@@ -30,7 +30,7 @@ def folding(occurrences: Sequence[Occurrence], *, with_namespace: bool) -> Slice
     open_lines: dict[Hashable, tuple[int, Line]] = {}  # each with its position
     changed_at: dict[Hashable, int] = {}  # the position of the last change of an owner or a host
     evictions: dict[tuple[str, str], Line] = {}
-    for it in occurrences:
+    for it in (yield from absences.marking_cut_off(occurrences)):
         yield
         if it.about.kind == "Node" and it.reason in absences.REASONS:
             if line := hosts.take(it):

@@ -64,8 +64,11 @@ def test_a_host_that_was_cut_off_does_not_make_the_others_absent(going):
     pairs = [("attic", "cellar"), ("attic", "roof"), ("cellar", "attic"), ("roof", "attic")]
     for coming in itertools.permutations(pairs):
         night = Night()
+        losses = 0  # With its first loss, attic still sees a majority.
         for host, by in (pairs[index] for index in going):
-            night.of_host("01:00", host, facts.HOST_GONE, by, **(CUT_OFF if by == "attic" else {}))
+            losses += by == "attic"
+            known = CUT_OFF if by == "attic" and losses == 2 else {}
+            night.of_host("01:00", host, facts.HOST_GONE, by, **known)
         for host, by in coming:
             night.of_host("02:00", host, facts.HOST_BACK, by)
         assert said(night) == [
