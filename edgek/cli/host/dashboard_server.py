@@ -7,6 +7,7 @@ gets only the page's files.
 
 from __future__ import annotations
 
+import html
 import math
 import os
 import re
@@ -42,6 +43,11 @@ from edgek.util.net.http_client import Connection, HTTPError
 
 HEAD_TIMEOUT_S = 10.0
 READ_BYTES = 65_536
+# A refresh by <meta> would not load an address that has a fragment.
+_UNTIL_BACK = (
+    "<p>The dashboard opens once it is back.</p>"
+    "<script>setTimeout(() => location.reload(), 2000)</script>"
+)
 _USER = Principal("local")  # The agent knows the real user from the socket or the kubeconfig.
 _LOCAL = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?")  # A tunnel may change the port.
 _FILE = re.compile(r"/ui(/[\w-][\w.-]*)*/?(\?.*)?", re.ASCII)
@@ -104,20 +110,16 @@ class Gateway:
     async def attend(self, browser: trio.SocketStream) -> None:
         gone = (trio.BrokenResourceError, trio.TooSlowError, HTTPError, OSError)
         with suppress(*gone):
+            http = _Http(browser, silence_s=HEAD_TIMEOUT_S)
+            request = await http.event()
+            if not isinstance(request, h11.Request):
+                return
             try:
-                await self._serve(browser)
+                await self._serve(browser, http, request)
             except EdgekError as error:
-                message = error.message + (f" (hint: {error.hint})" if error.hint else "")
-                status = {"kind": "Status", "status": "Failure", "reason": error.reason}
-                await _reply(
-                    browser, error.status, {**status, "message": message, "code": error.status}
-                )
+                await _refuse(browser, request, error)
 
-    async def _serve(self, browser: trio.SocketStream) -> None:
-        http = _Http(browser, silence_s=HEAD_TIMEOUT_S)
-        request = await http.event()
-        if not isinstance(request, h11.Request):
-            return
+    async def _serve(self, browser: trio.SocketStream, http: _Http, request: h11.Request) -> None:
         method, target = request.method.decode(), request.target.decode("latin-1")
         headers = {name.decode(): value.decode("latin-1") for name, value in request.headers}
         host = headers.get("host", "")
@@ -186,10 +188,32 @@ class Gateway:
         return trio.SocketStream(trio.socket.from_stdlib_socket(connected))
 
 
+async def _refuse(browser: trio.SocketStream, request: h11.Request, error: EdgekError) -> None:
+    """A tab gets a page, which reloads itself while the agent is down. A script gets a Status."""
+    message = error.message + (f" (hint: {error.hint})" if error.hint else "")
+    if not any(name == b"accept" and b"text/html" in value for name, value in request.headers):
+        status = {"kind": "Status", "status": "Failure", "reason": error.reason}
+        await _reply(browser, error.status, {**status, "message": message, "code": error.status})
+        return
+    heading, more = "This page cannot be shown", '<p><a href="/ui/">Go to the dashboard</a></p>'
+    if isinstance(error, Unavailable):
+        heading, more = "The agent does not answer", _UNTIL_BACK
+    page = (
+        '<!doctype html><html lang="en"><meta charset="utf-8">'
+        '<meta name="viewport" content="width=device-width">'
+        '<meta name="color-scheme" content="light dark"><title>edgek</title>'
+        f"<h1>{heading}</h1><p>{html.escape(message)}</p>{more}"
+    )
+    await _send(browser, error.status, "text/html", page.encode())
+
+
 async def _reply(browser: trio.SocketStream, status: int, document: object) -> None:
-    body = orjson.dumps(document)
+    await _send(browser, status, "application/json", orjson.dumps(document))
+
+
+async def _send(browser: trio.SocketStream, status: int, content_type: str, body: bytes) -> None:
     head = (
-        f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\ncontent-type: application/json\r\n"
+        f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\ncontent-type: {content_type}\r\n"
         f"cache-control: no-store\r\nconnection: close\r\ncontent-length: {len(body)}\r\n\r\n"
     )
     await browser.send_all(head.encode() + body)

@@ -65,10 +65,16 @@ def refuse(key: ObjectKey, rights: Rights, new: Object | None = None) -> None:
 
 def is_reserved(key: ObjectKey, rights: Rights | None) -> bool:
     """Return whether the object has powers that keep this client from changing it."""
+    return bool(why_reserved(key, rights))
+
+
+def why_reserved(key: ObjectKey, rights: Rights | None) -> str:
+    """Return the first field and reason that keep this client from changing the object, or ""."""
     if rights is None or rights.is_administrator:
-        return False
+        return ""
     obj = rights.snapshot.find(key)
-    return obj is not None and any(of_object(obj, rights))
+    found = of_object(obj, rights) if obj is not None else ()
+    return next((f"{path}: {reason}" for path, reason in found), "")
 
 
 def of_object(obj: Object, rights: Rights) -> Powers:

@@ -91,13 +91,11 @@ def _visible_item(context: Context, project: Project) -> Sliced[Doc | None]:
         return None
     shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
     item = yield from _project_item(context, project, visible, shows_pods=shows_pods)
-    # The overview judges every workload, which takes time, and adds nothing in other cases.
-    needs_overview = item["compose"] or project.snapshot.presence.away
     if is_down:
         item["state"] = reports.DOWN
         item["compose"] = has_compose(project.snapshot, project.name) or bool(project.own_files())
-    elif needs_overview and shows_pods and len(visible) == len(workloads):
-        item["state"] = reports.overview(project, context.now())["state"]
+    elif shows_pods and len(visible) == len(workloads):
+        item["state"] = yield from reports.state_of_project(project, context.now())
     return item
 
 
@@ -112,7 +110,7 @@ def _project_item(
     for workload in workloads:
         pods[workload.metadata.uid] = project.pods(workload) if shows_pods else []
         yield
-    reserved = {w.metadata.uid for w in workloads if powers.is_reserved(w.key, context.rights)}
+    reserved = {w.metadata.uid: powers.why_reserved(w.key, context.rights) for w in workloads}
     labels = {
         key: {image.image: image.version for image in version.images if image.version}
         for key, version in versions.present(project.name, project.snapshot).items()
@@ -134,7 +132,7 @@ def _project_item(
         )
         both = {"stop": _step_items(stopping.plan_stop(chosen)), "start": _step_items(start)}
         return {
-            verb: [] if any(step["uid"] in reserved for step in steps) else steps
+            verb: [] if any(reserved[step["uid"]] for step in steps) else steps
             for verb, steps in both.items()
         }
 
@@ -144,6 +142,7 @@ def _project_item(
             "uid": workload.metadata.uid,
             "name": workload.key.name,
             "state": state.of_workload(workload, pods[workload.metadata.uid]),
+            "reserved": reserved[workload.metadata.uid],
             "pods": [pod.key.name for pod in pods[workload.metadata.uid]],
             "keptPods": kept_of(doc),
             "runningImages": running_images.of(doc),

@@ -10,7 +10,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.remedies.steps import Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.findings import findings_of
+from edgek.controllers.findings import findings_of, top_workload
 from edgek.controllers.settled import SETTLING, UNSETTLED, Cause, Explanation
 from edgek.controllers.start_errors import MESSAGE_CHARS_MAX
 from edgek.projects import wording
@@ -108,6 +108,10 @@ def completed(cause: Cause, snapshot: Snapshot, now: float) -> Cause:
 
 def _changing(source: Pod | Workload, snapshot: Snapshot) -> Explanation | None:
     is_stopped = isinstance(source, Workload) and not source.desired()
+    if isinstance(source, Pod) and source.metadata.deletion_timestamp:
+        top = top_workload(source, snapshot)
+        if isinstance(top, Workload) and top.desired() and not top.metadata.deletion_timestamp:
+            return told(source, snapshot, " is stopping one of its containers")
     if source.metadata.deletion_timestamp or is_stopped:
         return told(source, snapshot, " is stopping")
     pods = _pods(source, snapshot)

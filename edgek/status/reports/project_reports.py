@@ -10,9 +10,11 @@ from edgek.api.copies import KnownCopy
 from edgek.api.core import Service
 from edgek.api.kinds import hostports
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.ingressroute import IngressRoute
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import FROM_COPY, PLACED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import (
@@ -41,7 +43,7 @@ from edgek.controllers.settled import SETTLED, UNSETTLED, at_rest, summarise
 from edgek.controllers.storage import losses, move
 from edgek.controllers.workloads.stopped_pods import can_be_kept
 from edgek.projects import state, wording
-from edgek.projects.project import Project, every_project, updatable
+from edgek.projects.project import AnyWorkload, Project, every_project, updatable
 from edgek.projects.recovery.fetched_points import LOCAL, REPLICA, OtherPoint
 from edgek.projects.start_report import Stage
 from edgek.projects.updates import history
@@ -52,10 +54,11 @@ from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
 from edgek.status.reports import starts
+from edgek.util.tasks.sliced import Sliced, at_once
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
 UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
-# The state of a Compose project that has a service at this stage. The first one counts.
+# The state of a project that has a workload at this stage. The first one counts.
 _NOT_RUNNING = {
     Stage.FAILED: "Failing",
     Stage.UNHEALTHY: "Failing",
@@ -78,18 +81,15 @@ def overview(project: Project, now: float) -> answers.Overview:
     workloads = project.workloads()
     claims = snapshot.list(PersistentVolumeClaim, project.name)
     pods = list(filter(podstate.is_active, snapshot.list(Pod, project.name)))
-    volumes = (update_marks.volume_named(project.name, c.key.name, snapshot.find) for c in claims)
-    nodes = {pod.spec.node_name for pod in pods} | {volume.node() for volume in volumes if volume}
-    hosts = sorted(filter(None, nodes))
     of_workloads = [(workload.key, settled(workload, snapshot, now)) for workload in workloads]
     of_claims = [(claim.key, settled(claim, snapshot, now)) for claim in claims]
     points = points_of(project)
     return {
         "name": project.name,
-        "state": _state(project, hosts, now),
+        "state": at_once(state_of_project(project, now)),
         "settled": summarise([*of_workloads, *of_claims]).state,
         "workloadsSettled": summarise(of_workloads).state,
-        "nodes": hosts,
+        "nodes": _hosts(project),
         "addresses": list(dict.fromkeys(_addresses(project, pods))),
         "newerImages": list(_newer_images(project)),
         "points": len(points),
@@ -105,18 +105,57 @@ def _stopped_services(project: Project) -> Iterator[str]:
             yield wording.service_of(workload, project.snapshot)
 
 
-def _state(project: Project, hosts: list[str], now: float) -> str:
-    """Return the state of a project whose pods and data are on these hosts."""
-    states = [state.of_workload(each, project.pods(each)) for each in project.workloads()]
+def _hosts(project: Project) -> list[str]:
+    """Return the hosts of the project's pods and data."""
+    snapshot = project.snapshot
+    pods = filter(podstate.is_active, snapshot.list(Pod, project.name))
+    claims = snapshot.list(PersistentVolumeClaim, project.name)
+    volumes = (update_marks.volume_named(project.name, c.key.name, snapshot.find) for c in claims)
+    nodes = {pod.spec.node_name for pod in pods} | {volume.node() for volume in volumes if volume}
+    return sorted(filter(None, nodes))
+
+
+def state_of_project(project: Project, now: float) -> Sliced[str]:
+    """Return the word for a project's state, such as Running or Failing."""
+    states, stages = [], set[Stage]()
+    for workload in project.workloads():
+        pods = project.pods(workload)
+        states.append(state.of_workload(workload, pods))
+        if states[-1] == state.RUNNING and COMPOSE_SERVICE not in workload.metadata.labels:
+            stages.add(_stage_of_manifest(workload, pods, project.snapshot, now))
+        yield
     if not states:
         return DOWN
     intended = state.of_project(states)
     if intended != state.RUNNING:
         return intended
-    if hosts and all(host in project.snapshot.presence.away for host in hosts):
+    away = project.snapshot.presence.away
+    if away and (hosts := _hosts(project)) and all(host in away for host in hosts):
         return UNREACHABLE
-    stages = starts.stages(project.name, project.snapshot, now)
+    stages |= starts.stages(project.name, project.snapshot, now)
     return next((word for stage, word in _NOT_RUNNING.items() if stage in stages), intended)
+
+
+def _stage_of_manifest(
+    workload: AnyWorkload, pods: Sequence[Pod], snapshot: Snapshot, now: float
+) -> Stage:
+    """Return the stage of a workload that is meant to run and is no Compose service.
+
+    As with a service, one whose earlier version still works is not failing. A pod that is ready
+    between two crashes does not work."""
+    verdict = settled(workload, snapshot, now)
+    if verdict.state == SETTLED:
+        return Stage.HEALTHY
+    is_failing = verdict.state == UNSETTLED
+    if isinstance(workload, Job | CronJob):
+        return Stage.FAILED if is_failing else Stage.HEALTHY
+    ready = (pod for pod in pods if podstate.is_active(pod) and podstate.is_ready(pod))
+    working = sum(settled(pod, snapshot, now).state != UNSETTLED for pod in ready)
+    if working and working >= workload.desired():
+        return Stage.HEALTHY
+    if is_failing:
+        return Stage.FAILED
+    return Stage.STARTING if workload.desired() else Stage.HEALTHY
 
 
 def _addresses(project: Project, pods: Iterable[Pod]) -> Iterator[str]:

@@ -79,6 +79,39 @@ async def test_status_opens_with_the_projects_and_can_show_one(site, tmp_path):
         assert "everything is shown" in await edgek("status", "-n", "nope")
 
 
+async def test_a_project_of_manifests_is_running_only_while_its_pods_work(site, tmp_path):
+    async def states():
+        async with commands(site, tmp_path) as edgek:
+            pages = await edgek("project", "list"), await edgek("why", "lab")
+        return {re.search(r"^lab +(\w+)", page, re.MULTILINE)[1] for page in pages}
+
+    applied(kit.manifest("Namespace", "lab"), json.dumps(workload("Deployment", "web", "lab")))(
+        site
+    )
+    assert await states() == {"Starting"}
+    (pod,) = site.snapshot.list(Pod, "lab")
+    site.run_pod(pod)
+    site.settle()
+    assert await states() == {"Running"}
+    site.run_pod(pod, ready=False)
+    container(site, pod, restarts=3, code=1, waiting="CrashLoopBackOff")
+    assert await states() == {"Failing"}
+
+
+async def test_a_service_that_is_scaled_down_is_not_said_to_stop(site, tmp_path):
+    labels = {"app": "more", COMPOSE_PROJECT: "blog", COMPOSE_SERVICE: "c"}
+    more = workload("Deployment", "more", "blog")
+    more["metadata"]["labels"] = more["spec"]["template"]["metadata"]["labels"] = labels
+    for replicas in (2, 1):
+        more["spec"]["replicas"] = replicas
+        applied(json.dumps(more))(site)
+        for pod in site.snapshot.list(Pod, "blog") if replicas == 2 else ():
+            site.run_pod(pod)
+        site.settle()
+    async with commands(site, tmp_path) as edgek:
+        assert "Service c of blog is stopping one of its containers" in await edgek("why", "blog")
+
+
 async def test_released_commands_and_agents_keep_their_page(site, tmp_path):
     break_blog(site)
     async with commands(site, tmp_path) as edgek:

@@ -56,7 +56,7 @@ async def test_an_editor_stops_and_starts_in_order_and_a_viewer_does_not():
         assert (await projects(it, "vera"))["shop"]["state"] == "Stopped"
         assert await press(it, "vera", "start") == [("db", 403), ("web", 403)]
         assert await press(it, "ed", "start") == [("db", 200), ("web", 200)]
-        assert (await projects(it, "vera"))["shop"]["state"] == "Running"
+        assert (await projects(it, "vera"))["shop"]["state"] == "Starting"
 
 
 async def test_what_a_release_stopped_is_started_but_not_past_admission():

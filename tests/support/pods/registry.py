@@ -68,6 +68,10 @@ class Registry:
         """A registries.conf by which Podman speaks plain HTTP to this one."""
         return f'[[registry]]\nlocation = "{self.address}"\ninsecure = true\n'
 
+    def digest(self, name: str) -> str:
+        """The digest of an image such as "team/web:1"."""
+        return self._digest(self._manifests[name])
+
     def pulls(self, repository: str) -> int:
         """How often its layer was asked for."""
         layers = {self._layer(m) for n, m in self._manifests.items() if n.startswith(repository)}

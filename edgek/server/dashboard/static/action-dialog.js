@@ -24,10 +24,18 @@ export const targetOf = ({ kind, metadata }) =>
 export const Equivalent = ({ command }) => html`<p class="muted">The same in a terminal:</p>
   <pre class="command">${["edgek", ...command].map(String).map(shellWord).join(" ")}</pre>`;
 
+/** The first click of a double click can put another button under the pointer, which must not get the second. */
+function ignoreRepeat(event) {
+  if (event.detail < 2 || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
 /** A modal dialog that is open while it is drawn. Closing it by `ref` returns the focus to its button. */
 export function Modal({ dialog, title, wide, onClose, children }) {
   useLayoutEffect(() => dialog.current.showModal(), []);
-  return html`<dialog class="action ${wide ? "wide" : ""}" ref=${dialog} aria-labelledby="action-title" onClose=${onClose}>
+  return html`<dialog class="action ${wide ? "wide" : ""}" ref=${dialog} aria-labelledby="action-title" onClose=${onClose}
+    onClickCapture=${ignoreRepeat}>
     <h2 id="action-title">${title}</h2>
     ${children}
   </dialog>`;

@@ -1,5 +1,5 @@
 // The cluster's state, and each root cause once: problems, then warnings, then changes in progress.
-import { Badge, Loading, ObjectLink, VERDICT_TONES, count, duration, html, useEffect, useMemo, useState } from "./lib.js";
+import { Badge, Loading, ObjectLink, VERDICT_TONES, count, duration, html, readable, useEffect, useMemo, useState } from "./lib.js";
 import { Advice, Prose } from "./verdicts.js";
 
 const FIRST_CAUSES = 5; // of each state
@@ -28,6 +28,9 @@ function Since({ cause }) {
   return html`<span class="muted since">for ${duration((Date.now() - start) / 1000)}</span>`;
 }
 
+/** A reason is about the cause's source, such as one pod of a Deployment. */
+export const isOfPart = ({ kind, name, source }) => source.kind !== kind || source.name !== name;
+
 function Cause({ cause }) {
   const { kind, name, namespace, source, state, reason, affects } = cause;
   const [affected, more] = useFirst(affects, FIRST_AFFECTED);
@@ -36,10 +39,11 @@ function Cause({ cause }) {
     <span><${Badge} tone=${VERDICT_TONES[state]}>${state}<//></span>
     <div class="subject">${kind ? html`<${Named} of=${cause} />` : html`<span class="muted">Outside your role</span>`}</div>
     <div class="account">
-      <p title=${brief ? reason : undefined}><${Prose} text=${reason} /></p>
+      <p title=${brief ? readable(reason) : undefined}>
+        ${brief && isOfPart(cause) && html`<${Named} of=${source} within=${namespace} />: `}<${Prose} text=${reason} /></p>
       ${!brief && html`
         <${Advice} cause=${cause} />
-        ${(source.kind !== kind || source.name !== name) && html`
+        ${isOfPart(cause) && html`
           <p><span class="label">Found in</span><span><${Named} of=${source} within=${namespace} /></span></p>`}
         ${affects.length > 0 && html`<p><span class="label">Affects</span><span class="affected">
           ${affected.map((each) => html`<${Named} of=${each} within=${namespace} />`)}${more}</span></p>`}`}
@@ -53,18 +57,20 @@ function Group({ label, causes }) {
   return html`<ul class="causes" aria-label=${label}>${shown.map((cause) => html`<${Cause} key=${cause.id} cause=${cause} />`)}</ul>${more}`;
 }
 
-export function Causes({ status }) {
+/** With `brief`, it has only the state and the counts, which link to the rest. */
+export function Causes({ status, brief }) {
   if (!status) return html`<section class="card verdict"><${Loading} /></section>`;
   const { settled: { state, reason }, causes = [] } = status;
   const groups = Object.entries(NOUNS).map(([key, nouns]) => {
     const same = causes.filter((cause) => cause.state === key);
     return { key, causes: same, label: count(same.length, ...nouns) };
   }).filter((group) => group.causes.length);
-  return html`<section class="card verdict ${VERDICT_TONES[state]}">
+  const summary = groups.map((group) => group.label).join(" · ") || reason.charAt(0).toUpperCase() + reason.slice(1);
+  return html`<section class="card verdict ${VERDICT_TONES[state]}" aria-label="Verdict">
     <div class="verdict-head">
-      <h1 class="mark" aria-live="polite">${state}</h1>
-      <p>${groups.map((group) => group.label).join(" · ") || reason.charAt(0).toUpperCase() + reason.slice(1)}</p>
+      <${brief ? "h2" : "h1"} class="mark" aria-live="polite">${state}<//>
+      <p>${brief && groups.length ? html`<a href="#/overview">${summary}</a>` : summary}</p>
     </div>
-    ${groups.map((group) => html`<${Group} ...${group} />`)}
+    ${!brief && groups.map((group) => html`<${Group} ...${group} />`)}
   </section>`;
 }

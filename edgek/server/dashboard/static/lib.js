@@ -23,9 +23,11 @@ export function duration(seconds) {
 /** How long ago an RFC 3339 time was. */
 export const age = (time) => (time ? duration((Date.now() - new Date(time)) / 1000) : "");
 
+const inFull = (time) => new Date(time).toLocaleString();
+
 function clock(time) {
   const date = new Date(time);
-  return date.toDateString() === new Date().toDateString() ? date.toLocaleTimeString() : date.toLocaleString();
+  return date.toDateString() === new Date().toDateString() ? date.toLocaleTimeString() : inFull(time);
 }
 
 const COLOURS = /\x1b\[[0-9;]*[mK]/g;
@@ -37,8 +39,10 @@ export const harmless = (text) => text.replace(COLOURS, "").replace(UNSAFE, (cha
   return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
 });
 
+const UTC_TIME = /(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:Z| UTC)/g;
+
 /** A sentence of the server, which can quote a container. Its times become local, with the date unless it is today. */
-export const readable = (text) => harmless(text).replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, clock);
+export const readable = (text) => harmless(text).replace(UTC_TIME, (_, day, time) => clock(`${day}T${time}Z`));
 
 /** Bytes as "512 B" or "1.5 GiB". */
 export function bytes(n) {
@@ -110,11 +114,11 @@ export function Age({ time }) {
     const timer = setTimeout(() => setTick(tick + 1), text.endsWith("s") ? 1000 : 30000);
     return () => clearTimeout(timer);
   }, [tick, time]);
-  return time ? html`<time datetime=${time} title=${time}>${text}</time>` : null;
+  return time ? html`<time datetime=${time} title=${inFull(time)}>${text}</time>` : null;
 }
 
 /** The time of day, with the date unless it is today. */
-export const Clock = ({ time }) => time && html`<time class="muted" datetime=${time} title=${time}>${clock(time)}</time>`;
+export const Clock = ({ time }) => time && html`<time class="muted" datetime=${time} title=${inFull(time)}>${clock(time)}</time>`;
 
 export const Section = ({ title, children }) => html`<section class="card" aria-label=${title}><h2>${title}</h2>${children}</section>`;
 export const Loading = () => html`<p class="empty" role="status">Loading…</p>`;

@@ -1,10 +1,7 @@
 """The page's actions in headless Chromium, against a real API server over a store in memory."""
 
 import json
-import queue
 import re
-import sys
-import threading
 import time
 
 import pytest
@@ -20,11 +17,11 @@ from edgek.controllers.jobs import job as job_controller
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.storage.losses import Loss, marks
 from edgek.status.settledness.fields import record_scaling
-from tests.support.browser import CHROMIUM, chromium, login_link
+from tests.integration.server.dashboard.harness import open_tab, press, serving_agent
+from tests.support.browser import CHROMIUM
 from tests.support.cluster.peerkit import until
-from tests.support.network import netns
 from tests.support.objects.jobkit import results_doc
-from tests.support.server.rolekit import SIZE, autoscaler, cluster, doc, path, pod, workload
+from tests.support.server.rolekit import SIZE, autoscaler, doc, path, pod, workload
 from tests.support.server.serverkit import FakePodIO
 from tests.support.storage.offsitekit import writer
 
@@ -43,75 +40,16 @@ class EchoingShells(FakePodIO):
         return await super().exec(pod, container, [program], **options)
 
 
-class Agent:
-    """The server runs in a thread, because Playwright blocks."""
-
-    def __init__(self, it, stop):
-        self.it, self.world, self.stop = it, it.world, stop
-        self.token = trio.lowlevel.current_trio_token()
-
-    def run(self, function, *arguments):
-        async def connected():
-            self.it.client = await self.world.client()  # An idle connection may have been closed.
-            return await function(*arguments)
-
-        return trio.from_thread.run(connected, trio_token=self.token)
-
-    def put(self, *documents):
-        self.run(self.it.put, *documents)
-
-    def ask(self, *request):
-        return self.run(self.it.ask, "", *request).json()
-
-    def commit(self, write):
-        self.run(self.world.store.commit, [write])
-
-
 @pytest.fixture(scope="module")
 def agent():
-    started = queue.Queue()
-
-    async def serve():
-        async with cluster(pod_io=EchoingShells()) as it:
-            stop = trio.Event()
-            started.put(Agent(it, stop))
-            await stop.wait()
-
-    thread = threading.Thread(target=trio.run, args=(serve,), daemon=True)
-    thread.start()
-    made = started.get(timeout=60)
-    yield made
-    made.token.run_sync_soon(made.stop.set)
-    thread.join()
+    with serving_agent(pod_io=EchoingShells()) as made:
+        yield made
 
 
 @pytest.fixture(scope="module")
 def tab(agent):
-    netns.skip_unless_possible()
-    edgek = [sys.executable, "-m", "edgek.cli.main", "--socket", str(agent.world.config.socket)]
-    with (
-        netns.Namespace("actions") as space,
-        login_link(["nsenter", f"--net={space.path}", *edgek]) as link,
-        chromium(space.name) as browser,
-    ):
-        page = browser.new_page()
-        page.problems = []
-        page.on("pageerror", lambda error: page.problems.append(str(error)))
-        page.on("console", lambda line: "Policy" in line.text and page.problems.append(line.text))
-        page.goto(link)
-        expect(page.get_by_role("banner")).to_contain_text("Live")
+    with open_tab("actions", agent.world.config.socket) as page:
         yield page
-
-
-@pytest.fixture
-def page(tab):
-    yield tab
-    problems, tab.problems[:] = tab.problems[:], []
-    assert problems == []
-
-
-def press(scope, name):
-    scope.get_by_role("button", name=name, exact=True).click()
 
 
 def begin(page, place, action, command):

@@ -275,7 +275,7 @@ def test_a_rewind_hides_neither_a_failing_service_nor_a_dead_host_in_the_list():
     site.work(200)
     assert site.listed_state() == "Running,Rewound"
     site.fail()
-    assert site.listed_state() == "Running,Rewound,Unsettled"
+    assert site.listed_state() == "Failing,Rewound,Unsettled"
     site.see_away(NODE)
     assert site.listed_state().startswith("Unreachable,")
 

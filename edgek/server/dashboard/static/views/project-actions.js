@@ -2,8 +2,8 @@
 import { ActionDialog, Modal, pathOf } from "../action-dialog.js";
 import { merge, restart } from "../actions.js";
 import { request, useLive, useMay } from "../api.js";
-import { Named } from "../causes.js";
-import { count, html, useRef, useState } from "../lib.js";
+import { Named, isOfPart } from "../causes.js";
+import { count, harmless, html, useRef, useState } from "../lib.js";
 import { collection } from "../namespaces.js";
 import { podTemplate } from "../pods.js";
 import { Advice, Lines, Prose, toldOf } from "../verdicts.js";
@@ -12,6 +12,7 @@ import { FailOver } from "./project-recovery.js";
 
 export const PROJECTS = "/apis/edgek.dev/v1/dashboard/projects";
 export const inState = (causes, state) => causes.filter((cause) => cause.state === state);
+export const podsOf = (workload, { pods, memberOf }) => pods.filter(({ metadata }) => memberOf(workload).pods.includes(metadata.name));
 export const serviceOf = ({ metadata }) => metadata.labels?.["edgek.dev/compose-service"];
 
 /** The names of the Compose services that a workload runs, or else its own name. */
@@ -51,6 +52,7 @@ export function ProjectActions({ project, one }) {
       command: ["start", target ?? "--all"], text: "These start, each after the services that it depends on:" },
   };
   if (!allowed) return null;
+  const reserved = (one ? [memberOf(one)] : project.members).find((member) => member.reserved);
   const action = actions[verb], title = one ? servicesOf(one)[0] : name;
   async function act() {
     // A refusal of a later step must not leave the action half done.
@@ -62,6 +64,8 @@ export function ProjectActions({ project, one }) {
   return html`<div class="row actions" role="group" aria-label="Actions on ${title}">
     ${Object.entries(actions).map(([label, { steps }]) => (steps.length > 0 || label === verb) && html`
       <button key=${label} aria-haspopup="dialog" onClick=${() => setVerb(label)}>${label}</button>`)}
+    ${reserved && html`<span class="muted">Only an administrator can change ${reserved.name}${
+      !one && `, because of ${harmless(reserved.reserved)}`}.</span>`}
     ${action && html`<${ActionDialog} key="dialog" title="${verb} ${title}" verb=${verb} act=${act} tone="warn"
       command=${project.compose ? ["compose", "-p", name, verb.toLowerCase(), ...(one ? servicesOf(one) : [])] : [...action.command, "-n", name]} onClose=${() => setVerb()}>
       <p>${action.text} ${action.steps.flatMap(({ workload }) => servicesOf(workload)).join(", ")}.</p><//>`}
@@ -82,16 +86,21 @@ function Dismiss({ project: { name }, subject, onClose }) {
 
 export const ProjectLogs = ({ project }) => html`<${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} />`;
 
-function ServiceLogs({ project, subject, onClose }) {
+/** The workloads whose logs tell of a cause. Those of two kinds can have the same name. */
+const loggedBy = ({ message, kind, name }, { workloads }) => workloads.filter((it) =>
+  (message?.service ? serviceOf(it) && servicesOf(it).includes(message.service) : it.kind === kind && it.metadata.name === name));
+
+function ServiceLogs({ project, subject: cause, onClose }) {
   const dialog = useRef();
-  const workloads = project.workloads.filter((workload) => servicesOf(workload).includes(subject));
-  return html`<${Modal} dialog=${dialog} title="Logs of ${subject}" wide onClose=${onClose}>
-    ${workloads.length > 0 && html`<${ProjectLogs} project=${{ ...project, workloads }} />`}
+  const workloads = loggedBy(cause, project), pods = workloads.flatMap((workload) => podsOf(workload, project));
+  return html`<${Modal} dialog=${dialog} title="Logs of ${cause.message?.service || cause.name}" wide onClose=${onClose}>
+    ${workloads.length > 0 && html`<${ProjectLogs} project=${{ ...project, workloads, pods }} />`}
     <button onClick=${() => dialog.current.close()}>Close</button><//>`;
 }
 
 export const Notice = ({ cause, children }) => html`<div class="notice fault todo ${{ Unsettled: "bad", Warning: "warn" }[cause.state] ?? ""}">
-  <p class="mark">${!cause.message && cause.kind && html`<${Named} of=${cause} />: `}<${Prose} text=${cause.message?.happened ?? cause.reason} /></p>
+  <p class="mark">${!cause.message && cause.kind && html`<${Named} of=${cause} />: `}
+    ${!cause.message && isOfPart(cause) && html`<${Named} of=${cause.source} within=${cause.namespace} />: `}<${Prose} text=${cause.message?.happened ?? cause.reason} /></p>
   <${Advice} cause=${cause}>${children}<//></div>`;
 
 const wordsOf = ({ id, recurring, message }) => (message ? JSON.stringify([recurring, { ...message, service: "" }]) : id);
@@ -101,12 +110,11 @@ export const distinct = (causes) => [...new Map(causes.map((cause) => [wordsOf(c
 export function Todo({ project, causes = project.causes, onCard }) {
   const [dialog, setDialog] = useState();
   const isDismissable = (cause) => cause.recurring || toldOf(cause)?.action === "dismiss";
-  const loggedBy = ({ message, kind, name }) => message?.service ?? (project.workloads.some((it) => it.kind === kind && it.metadata.name === name) && name);
   const plan = useLive(causes.some(isDismissable) && `${PROJECTS}/${project.name}/dismissal`, [causes.map(({ reason }) => reason).join()]).data;
   const mayReadLogs = useMay("get", "", "pods/log", project.name);
   const button = (label, Dialog, subject) => html`<button aria-haspopup="dialog" onClick=${() => setDialog({ Dialog, subject })}>${label}</button>`;
   const notices = (state) => distinct(inState(causes, state)).map((cause) => html`<${Notice} key=${cause.id} cause=${cause}><div class="row">
-    ${toldOf(cause)?.action === "logs" && loggedBy(cause) && mayReadLogs && button("Logs", ServiceLogs, loggedBy(cause))}
+    ${toldOf(cause)?.action === "logs" && loggedBy(cause, project).length > 0 && mayReadLogs && button("Logs", ServiceLogs, cause)}
     ${isDismissable(cause) && plan?.requests.length > 0 && button("Dismiss", Dismiss, plan.lines)}</div><//>`);
   const warnings = notices("Warning");
   return html`${notices("Unsettled")}${notices("Settling")}

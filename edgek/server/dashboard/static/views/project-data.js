@@ -15,7 +15,8 @@ export const useDataLists = (name) => [...["restorepoints", "projecthistories", 
 
 function Point({ point, onRestore }) {
   const { name, takenAt, store = "local", nodes, sizeBytes, lacks, problem, damage } = point;
-  const facts = [name, versions(point.versions), nodes.join(", "), sizeBytes !== null && bytes(sizeBytes)];
+  // The name has the time in UTC, so only the commands show it.
+  const facts = [versions(point.versions), nodes.join(", "), sizeBytes !== null && bytes(sizeBytes)];
   return html`<li class=${store} aria-label=${name}>
     <time datetime=${takenAt}>${new Date(takenAt).toLocaleTimeString()}</time>
     <div><strong>${STORES[store]}</strong> ${reasonOf(point)}

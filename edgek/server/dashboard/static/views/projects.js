@@ -1,21 +1,23 @@
 // The first screen: a card for each project, and for one its services, addresses, restore points and logs.
 // Projects with a problem come first.
 import { useConnection, useList, useLive, useStatus } from "../api.js";
+import { Causes } from "../causes.js";
 import { Age, Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, count, harmless, html, useState } from "../lib.js";
 import { collection } from "../namespaces.js";
 import { imageOf } from "../images.js";
 import { isFinished, podState, podTemplate, progress, restarts } from "../pods.js";
 import { useVerdicts } from "../verdicts.js";
 import { Command } from "./command.js";
-import { Notice, PROJECTS, ProjectActions, ProjectLogs, Todo, inState, serviceOf, servicesOf } from "./project-actions.js";
+import { Notice, PROJECTS, ProjectActions, ProjectLogs, Todo, inState, podsOf, serviceOf, servicesOf } from "./project-actions.js";
 import { ProjectData, useDataLists } from "./project-data.js";
 import { Updates } from "./updates.js";
 
 const WORKLOADS = { "/apis/apps/v1": ["deployments", "statefulsets", "daemonsets", "replicasets"],
   "/apis/batch/v1": ["jobs", "cronjobs"], "/api/v1": ["replicationcontrollers"] };
 const TONES = { Running: "ok", Failing: "bad", Unreachable: "bad", Starting: "warn", Updating: "warn", Stopping: "warn" };
-const projectsOf = (cause) => cause.message?.projects ?? [...new Set([cause, ...cause.affects].flatMap(({ namespace }) => namespace || []))];
-const podsOf = (workload, { pods, memberOf }) => pods.filter(({ metadata }) => memberOf(workload).pods.includes(metadata.name));
+// A message names only the Compose projects.
+const projectsOf = (cause) =>
+  [...new Set([...cause.message?.projects ?? [], ...[cause, ...cause.affects].flatMap(({ namespace }) => namespace || [])])];
 const bracketed = (host) => (host.includes(":") ? `[${host}]` : host);
 
 /**
@@ -101,7 +103,7 @@ function Card({ project, shared }) {
   const verdictOf = useVerdicts();
   const { backup, causes } = project;
   return html`<article class="card project ${inState(causes, "Unsettled").length ? "first" : ""}" aria-label="Project ${project.name}">
-    <div class="row"><h2><a href="#/projects/${project.name}">${project.name}</a></h2><span class="push" /><${ProjectState} project=${project} /></div>
+    <div class="row"><h2><a href="#/projects/${project.name}">${project.name}</a></h2><${ProjectState} project=${project} /></div>
     <div><${Addresses} ...${project} /></div>
     <dl class="pairs">${project.workloads.map((workload) => {
       const { state, tone = "muted" } = stateOf(workload, project, verdictOf);
@@ -155,7 +157,7 @@ function Project({ project, dataLists }) {
 
 export default function Projects({ params: [name] }) {
   const dataLists = useDataLists(name);
-  const { causes = [] } = useStatus() ?? {};
+  const status = useStatus(), causes = status?.causes ?? [];
   const { projects, error } = useProjects(name, dataLists, causes);
   if (!projects) return error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`;
   if (name) return projects.length ? html`<${Project} project=${projects[0]} dataLists=${dataLists} />` : html`<${Empty}>There is no project ${name}.<//>`;
@@ -163,7 +165,8 @@ export default function Projects({ params: [name] }) {
   const shared = inState(causes, "Unsettled").filter((cause) => projectsOf(cause).length > 1);
   const others = causes.filter((cause) => cause.state !== "Settling" && !projects.some((project) => project.causes.includes(cause)));
   const problems = inState(others, "Unsettled").length;
-  return html`<h1>Projects</h1>${shared.map((cause) => html`<${Notice} key=${cause.id} cause=${cause} />`)}
+  return html`<h1>Projects</h1><${Causes} status=${status} brief />
+    ${shared.map((cause) => html`<${Notice} key=${cause.id} cause=${cause} />`)}
     ${others.length > 0 && html`<p class="notice ${problems ? "bad" : "warn"}">
       <a href="#/overview">${problems ? count(problems, "problem") : count(others.length, "warning")} outside the projects</a></p>`}
     ${projects.length ? html`<section class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} shared=${shared} />`)}</section>
