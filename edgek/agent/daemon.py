@@ -47,11 +47,16 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.registry import KINDS
 from edgek.cluster.cache import hosts, liveness_task
 from edgek.cluster.cache.cache import Cache
+from edgek.cluster.journal import file as journal_file
+from edgek.cluster.journal.clock import Reading
+from edgek.cluster.journal.link import PROTOCOL as EVENTS
+from edgek.cluster.journal.task import Journal
 from edgek.cluster.membership import Peer
 from edgek.cluster.security import clone_detection, identity, wirekey
 from edgek.cluster.security.nodekey import Identity
 from edgek.cluster.security.trust import Trust, choose_address, chosen_network
 from edgek.cluster.store.disk.lmdb import LmdbStore, open_store
+from edgek.cluster.store.disk.writer import monotonic_ms
 from edgek.cluster.turns.task import Turns
 from edgek.cluster.turns.wire import PROTOCOL as TURNS
 from edgek.config import Config, Encryption
@@ -226,6 +231,7 @@ class _Agent:
     """The state that the agent's tasks share, and the stages that start them."""
 
     # `start_cache` sets these.
+    journal: Journal
     monitor: Monitor
     changes: ChangeReporter
     # `start_api_and_cluster` sets these.
@@ -280,6 +286,7 @@ class _Agent:
         store.listen(partial(_report_store, self.health))
         await infra.start(_await_signals, infra.cancel_scope, self.on_stop)
         await infra.start(self.cache.run, store)
+        await self._start_journal(infra, store)
         await infra.start(self.address.run)
         await infra.start(self.ipv6.run)
         await infra.start(self.grants.run)
@@ -330,6 +337,7 @@ class _Agent:
             SYNC: cluster.serve_sync,
             FENCE: leases.serve,
             TURNS: lambda stream, peer: turns.serve(stream, peer.name),
+            EVENTS: lambda stream, peer: self.journal.serve(stream, peer.name),
             HTTP: lambda stream, peer: api.attend(stream, Client(node=peer.name)),
         }
         if not config.witness:
@@ -347,6 +355,20 @@ class _Agent:
             from edgek.cluster.discovery import task as discovery  # It is off by default.
 
             await infra.start(discovery.run, config, trust.cluster_id)
+
+    async def _start_journal(self, infra: trio.Nursery, store: LmdbStore) -> None:
+        """It starts before any Event is recorded, and dials nobody until gossip has started."""
+        self.journal = journal = Journal(
+            journal_file.JournalFile(self.config.state_dir / journal_file.NAME),
+            store,
+            self.membership,
+            lambda: self.cache.snapshot,
+            lambda peer, protocol: self.peers.open(peer, protocol),
+            lambda: Reading(int(time.time() * 1000), monotonic_ms()),
+        )
+        await infra.start(journal.run, self.facts.info.boot_id)
+        store.listen_events(journal.record)
+        self.cache.observe(journal.observe)
 
     def _make_peers(self, store: LmdbStore) -> Peers:
         """Build what dials and accepts the other members."""
@@ -381,6 +403,7 @@ class _Agent:
             port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
             port=Port(self.trust, self.health, self._api_addresses),
             evicting=self.changes.evicting,
+            past=self.journal.gather,
             turns=turns,
         )
         if not self.config.witness:

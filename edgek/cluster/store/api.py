@@ -17,7 +17,7 @@ from enum import Enum
 from typing import Any, NamedTuple, NewType, Protocol
 
 from edgek.api.document import Document as Document
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import ObjectKey, OwnerReference
 from edgek.cluster.replication.foreign import Flag, ForeignWrite
 from edgek.cluster.replication.registers import WriteStamp
 from edgek.util.classes import field, frozen
@@ -164,10 +164,13 @@ class Delete:
 
 @frozen
 class PutEvent:
-    """Creates an Event object, or raises its count if that name is already in the ring buffer."""
+    """Creates an Event object, or raises its count if that name is already in the ring buffer.
+
+    Only edgek writes it, and each one also goes to `cluster/journal`."""
 
     key: ObjectKey
     doc: Document
+    controller: OwnerReference | None = None  # of the Event's object, which may be gone already
 
 
 @frozen

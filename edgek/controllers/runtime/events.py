@@ -15,7 +15,7 @@ from hashlib import blake2b
 
 from edgek.api.event_facts import Facts, tells_story
 from edgek.api.machinery import times
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import Object, ObjectKey, OwnerReference
 from edgek.cluster.store.api import Document, PutEvent
 from edgek.controllers.runtime.types import Notice
 
@@ -73,9 +73,9 @@ def event_document(
     }
 
 
-def put_event(doc: Document) -> PutEvent:
+def put_event(doc: Document, controller: OwnerReference | None = None) -> PutEvent:
     meta = doc["metadata"]
-    return PutEvent(ObjectKey("Event", meta["namespace"], meta["name"]), doc)
+    return PutEvent(ObjectKey("Event", meta["namespace"], meta["name"]), doc, controller)
 
 
 class TokenBucket:
@@ -136,5 +136,6 @@ class Recorder:
                 host=self._host,
                 now=now,
                 facts=notice.facts,
-            )
+            ),
+            notice.about.metadata.controller_ref(),
         )

@@ -30,9 +30,9 @@ import outcome
 import trio
 from attrs import evolve
 
-from edgek.cluster.replication.hlc import Hlc
+from edgek.cluster.replication.hlc import Hlc, Stamp
 from edgek.cluster.store import layout
-from edgek.cluster.store.api import AnyWrite, Written
+from edgek.cluster.store.api import AnyWrite, PutEvent, Written
 from edgek.cluster.store.core import Core, StoreLimits
 from edgek.cluster.store.disk import secretkeys
 from edgek.cluster.store.disk.databases import MAP_BYTES, Environment
@@ -109,6 +109,7 @@ class LmdbStore(ReadSide):
         self._dirty = trio.Event()
         self._refusing = trio.Event()
         self._listeners: list[Callable[[str], None]] = []
+        self._event_listeners: list[Callable[[PutEvent, Stamp], None]] = []
         self._reported = self._writer.read_only_reason = refusal  # last sent to listeners
         if refusal:
             self._refusing.set()
@@ -122,6 +123,10 @@ class LmdbStore(ReadSide):
         """Call `listener` now and on every change with the disk's error ("" if writable)."""
         self._listeners.append(listener)
         listener(self._reported)
+
+    def listen_events(self, listener: Callable[[PutEvent, Stamp], None]) -> None:
+        """Call `listener` with each committed PutEvent and the hybrid clock. It must not raise."""
+        self._event_listeners.append(listener)
 
     async def commit(self, writes: Sequence[AnyWrite]) -> list[Written]:
         """See `store.api.Store.commit`."""
@@ -212,7 +217,15 @@ class LmdbStore(ReadSide):
             requests = requests + self._writer.abandoned()
         self._waiting -= len(requests)
         for request in requests:
+            if round_.error is None and isinstance(request.outcome, list):
+                self._tell_events(request.writes)
             self._answer(request)
+
+    def _tell_events(self, writes: Sequence[AnyWrite]) -> None:
+        for write in writes:
+            if isinstance(write, PutEvent):
+                for listener in self._event_listeners:
+                    listener(write, self._core.hlc.last)
 
     def _answer(self, request: WriterRequest) -> None:
         task, request.task = request.task, None
