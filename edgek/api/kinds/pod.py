@@ -19,6 +19,7 @@ from edgek.api.podspec.validation import ONLY_IN_JOBS, pod_spec
 from edgek.api.volume import Volume
 from edgek.util.classes import evolve, field, frozen
 
+STOPPED = "Stopped"  # reason of an end and of a status: `stop` has ended it, and kept the pod
 CONFIG_CURRENT = "edgek.dev/ConfigCurrent"  # Only False: a container runs on older values.
 DEVICES_ACCESSIBLE = "edgek.dev/DevicesAccessible"  # A pod has it only while it is False.
 DEVICES_ATTACHED = "edgek.dev/DevicesAttached"  # Likewise: a container lacks a device.
@@ -271,7 +272,9 @@ def _job_if_uncounted(pod: Pod) -> Iterator[str]:
 
 
 def _node_unless_ended(pod: Pod) -> Iterator[str]:
-    if pod.spec.node_name and pod.status.phase not in ("Succeeded", "Failed"):
+    """A stopped pod is included, because it may be about to run again."""
+    has_ended = pod.status.phase in ("Succeeded", "Failed") and pod.status.reason != STOPPED
+    if pod.spec.node_name and not has_ended:
         yield pod.spec.node_name
 
 

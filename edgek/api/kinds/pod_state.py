@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from edgek.api.kinds.pod import STOPPED as STOPPED
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, get_condition
@@ -18,7 +19,6 @@ FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 SIGNALLED = "Killed"  # reason of an end: a person's signal, after which the container stays ended
-STOPPED = "Stopped"  # reason of an end and of a status: `stop` has ended it, and kept the pod
 HOST_STOPPED = "HostStopped"  # reason of the end of a container that may not run after a boot
 CUT_OFF = "CutOff"  # reason of an end or a wait: its node is cut off or shuts down
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first

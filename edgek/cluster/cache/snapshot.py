@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import filterfalse
 from typing import Protocol, TypeVar
 
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.pod import Pod
 from edgek.api.workload import Workload
@@ -99,4 +101,4 @@ def workload_of(obj: Object, snapshot: Snapshot, *, by_name: bool = False) -> Wo
 
 def unended_on(snapshot: Snapshot, node_name: str) -> tuple[Pod, ...]:
     """Return the node's pods without those that have ended, of which a Job may keep thousands."""
-    return snapshot.indexed(Pod, "nodeUnlessEnded", node_name)
+    return tuple(filterfalse(is_terminal, snapshot.indexed(Pod, "nodeUnlessEnded", node_name)))

@@ -19,7 +19,6 @@ from edgek.api.results import LEAST_GRACE_S
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision, key_in
 from edgek.cluster.store.preview import with_assigned
 from edgek.controllers.admission.reserved import is_ensured
-from edgek.controllers.jobs.discarding import loss_by_force
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.controllers.lifecycle.namespace import completed
@@ -212,7 +211,11 @@ def _discarded(context: Context, options: DeleteOptions, doc: Document) -> str:
     """Say which results the deletion gives up, or return ""."""
     snapshot = context.cache.snapshot
     found = snapshot.find(key_in(doc)) if options.grace_s == 0 else None
-    return loss_by_force(found, snapshot) if isinstance(found, Pod) else ""
+    if not isinstance(found, Pod):
+        return ""
+    from edgek.controllers.jobs.discarding import loss_by_force  # An idle agent does not need it.
+
+    return loss_by_force(found, snapshot)
 
 
 def _losses(
