@@ -34,7 +34,6 @@ from edgek.controllers import start_errors
 from edgek.controllers.claims.matching import why_unmatched
 from edgek.controllers.claims.problems import why_unusable
 from edgek.controllers.findings import top_workload
-from edgek.controllers.jobs import retries
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.scheduling.filters import condition_taints, refusals
@@ -44,7 +43,7 @@ from edgek.controllers.settled import UNSETTLED, Verdict
 from edgek.controllers.workloads.moves import by_hand
 from edgek.host.runtime import image_names, pull_advice
 from edgek.projects import wording
-from edgek.status.explain import failed_jobs, owners
+from edgek.status.explain import owners
 from edgek.status.explain.volumes import volume_moves
 from edgek.util.humanize import binary_size, cores
 
@@ -125,6 +124,8 @@ def change(what: str, pod: Pod, snapshot: Snapshot) -> Step:
         edit = command("edit", ObjectKey(ref.kind, pod.key.namespace, ref.name))
         return Step(f"{what}:", edit, ", then delete its running Job")
     if job := _job_by_hand(pod, snapshot):
+        from edgek.controllers.jobs import retries  # An agent without Jobs does not need it.
+
         return Step(f"{what}:", command("delete", job.key), f", then {retries.made_again(job)}")
     if top is None or top.KIND == "Job":  # Their specs are immutable.
         return Step(f"{what}:", command("delete", (top or pod).key), ", then apply it again")
@@ -133,7 +134,11 @@ def change(what: str, pod: Pod, snapshot: Snapshot) -> Step:
 
 def _job_by_hand(pod: Pod, snapshot: Snapshot) -> Job | None:
     top = top_workload(pod, snapshot)
-    return top if isinstance(top, Job) and failed_jobs.is_made_by_hand(top, snapshot) else None
+    if not isinstance(top, Job):
+        return None
+    from edgek.status.explain import failed_jobs  # An agent without Jobs does not need it.
+
+    return top if failed_jobs.is_made_by_hand(top, snapshot) else None
 
 
 def restart(pod: Pod, snapshot: Snapshot) -> Command:
