@@ -69,7 +69,7 @@ class Night:
 def bad_night():
     night = Night()
     night.of_host("01:00", "roof", facts.MEMORY_SHORT)
-    night.of_host("02:58", "attic", facts.DISK_FULL)
+    night.of_host("02:58", "attic", facts.DISK_FULL, message="0 B is free on the disk of /srv")
     for run, clock in enumerate(("03:00", "03:01", "03:02", "03:04", "03:06")):
         night.of_pod(clock, "attic", "Started")
         night.exit(clock, "attic", 28, run=run)

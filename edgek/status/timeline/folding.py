@@ -20,6 +20,7 @@ _ROUTINE = frozenset(
     }
 )
 _VERDICTS = "edgek-settledness"  # This component's Events repeat what others have said.
+SAME_COMMAND_MS = 5000
 _TURNING_POINTS = frozenset({facts.CHANGED, facts.MOVED, facts.ROLLED_BACK})
 
 
@@ -38,6 +39,10 @@ def folding(occurrences: Sequence[Occurrence], *, with_namespace: bool) -> Slice
                 lines.append(line)
             continue
         if _is_routine(it):
+            continue
+        if lines and _is_same_command(lines[-1], it):
+            lines[-1].others += 1
+            changed_at[scope.key_of(it.owner)] = len(lines) - 1
             continue
         text = sentences.of(it, with_namespace=with_namespace)
         line, owner = Line(it, it, scope.host_of(it), text, it.count), scope.key_of(it.owner)
@@ -86,10 +91,23 @@ def _is_routine(it: Occurrence) -> bool:
     return it.reason in _ROUTINE or it.component == _VERDICTS
 
 
+def _is_same_command(line: Line, it: Occurrence) -> bool:
+    """One `apply` or `delete` of a project is one line, however many objects it has."""
+    first = line.first
+    is_whole = it.facts.get(facts.ACTION) in (facts.CREATED, facts.DELETED)
+    names = (facts.ACTION, facts.USER, facts.SOURCE)
+    return (
+        is_whole
+        and it.stamp.wall_ms - first.stamp.wall_ms <= SAME_COMMAND_MS
+        and (first.host, first.about.namespace) == (it.host, it.about.namespace)
+        and all(first.facts.get(name) == it.facts.get(name) for name in names)
+    )
+
+
 def _sameness(line: Line) -> Hashable:
     """Return what its repeats have in common. Messages about pods differ in names and numbers."""
     it = line.first
-    what: Hashable = line.text
+    what: Hashable = line.text, line.others
     if it.reason == facts.MOVED:
         what = it.facts.get(facts.TO_HOST), it.facts.get(facts.CAUSE)
     elif it.reason not in (facts.EXITED, facts.CHANGED) and it.reason not in scope.OF_HOSTS:

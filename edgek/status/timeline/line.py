@@ -14,6 +14,7 @@ class Line:
     host: str
     text: str
     count: int = 1
+    others: int = 0  # the objects that the same command created or deleted too
     is_dropped: bool = False  # Something later has shown that it tells nothing.
 
     def add(self, other: Line) -> None:

@@ -12,7 +12,7 @@ from edgek.util.tasks.sliced import Sliced
 
 SITE = ObjectKey("", "", "")
 RUNS_PODS = "edgek"  # the component of the Events that a pod's own host records
-# Their sentences are made from facts, so they name nothing in a namespace.
+# Their sentences name no object in a namespace.
 OF_HOSTS = frozenset(
     {
         *(facts.HOST_GONE, facts.HOST_BACK, facts.BOOTED, facts.AGENT_STARTED),

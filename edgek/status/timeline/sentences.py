@@ -10,7 +10,6 @@ MESSAGE_CHARS_MAX = 200
 BATCH = ("Job", "CronJob")
 _KNOWN_BY_NAME = ("Deployment", "StatefulSet", "DaemonSet")
 _OF_HOST = {
-    facts.DISK_FULL: "The disk became full",
     facts.DISK_HAS_ROOM: "The disk has room again",
     facts.MEMORY_SHORT: "The host became short of memory",
     facts.MEMORY_IS_LEFT: "The host has enough memory again",
@@ -104,8 +103,8 @@ def _of_pod(it: Occurrence, name: str) -> str:
 def _change(it: Occurrence, name: str) -> str:
     source, via = it.facts.get(facts.SOURCE, ""), it.facts.get(facts.VIA)
     who = it.facts.get(facts.USER) or "Someone"
-    if via in (facts.FILE, facts.GIT):
-        who = f"{'The file' if via == facts.FILE else 'GitSource'} {source}".rstrip()
+    if source:
+        who = f"The file {source}" if via == facts.FILE else source
     action = it.facts.get(facts.ACTION, facts.UPDATED)
     if action != facts.UPDATED:
         return f"{who} {action} {name}"
@@ -137,6 +136,8 @@ def _of_host(it: Occurrence) -> str:
             step_s = number(it, facts.STEP_S) or 0
             way = "went back" if step_s < 0 else "jumped ahead"
             return f"The host's clock {way} by {span(abs(step_s))}"
+        case facts.DISK_FULL:  # Only its message says which disk it is, and how full.
+            return f"Disk space ran short: {_message(it)}"
         case facts.DRAINING:
             return f"{user} began to drain the host" if user else "A drain of the host began"
         case facts.CORDONED | facts.UNCORDONED:

@@ -17,6 +17,7 @@ from edgek.status.timeline import folding, missing, runs, scope
 from edgek.status.timeline.line import Line
 from edgek.status.timeline.runs import Run
 from edgek.util.classes import frozen
+from edgek.util.humanize import counted
 from edgek.util.tasks.sliced import Sliced
 
 CLOCK_SLACK_S = 60.0  # Entries show minutes, and hosts' clocks differ a little.
@@ -122,6 +123,7 @@ def _is_warning(it: Occurrence) -> bool:
 
 
 def _entry(line: Line) -> Entry:
+    others = counted(line.others, "more object")
     return Entry(
         time=times.epoch_to_wire(line.first.at),
         end=times.epoch_to_wire(line.last.last_at) if line.count > 1 else "",
@@ -130,7 +132,7 @@ def _entry(line: Line) -> Entry:
         subject=subject_of(scope.key_of(line.first.owner)),
         reason=line.first.reason,
         warning=_is_warning(line.first),
-        text=line.text,
+        text=f"{line.text} and {others}" if line.others else line.text,
         quote="",
     )
 

@@ -34,7 +34,7 @@ async def test_why_tells_the_night_of_a_deleted_workload_in_local_time(tmp_path)
     night.gaps.append(Gap(host="roof", cause=GapCause.NO_ANSWER, since=at("08:00")))
     async with site(night, tmp_path) as (_, edgek):
         assert (await edgek(*WHY)).splitlines() == [
-            "02:58  attic   The disk became full.",
+            "02:58  attic   Disk space ran short: 0 B is free on the disk of /srv.",
             "03:00  attic   collector exited with code 28, and again 4 times until 03:06.",
             "03:40  attic   The host went silent.",
             "03:41  attic   collector moved from attic to cellar because its host went silent, "
@@ -84,7 +84,7 @@ async def test_a_reader_gets_only_what_the_roles_allow(tmp_path):
         everything = json.dumps((await ask("")).json())
         for part in ("", "/namespaces/-/shop", "/deployments/shop/collector"):
             told = (await ask("vera", part)).json()
-            for word in ("bank", "teller", "vault", "roof", "disk became", "a boot"):
+            for word in ("bank", "teller", "vault", "roof", "/srv", "a boot"):
                 assert word in everything
                 assert word not in json.dumps(told)
             assert facts.HOST_GONE in (entry["reason"] for entry in told["entries"])

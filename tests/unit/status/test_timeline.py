@@ -46,6 +46,18 @@ def test_a_sweep_is_a_few_lines():
     ]
 
 
+def test_one_apply_is_one_line():
+    night = Night()
+    for clock, name in (("01:00", "a"), ("01:00", "b"), ("01:00", "c"), ("01:01", "d")):
+        night.change(clock, Subject("Deployment", "shop", name), action=facts.CREATED)
+    night.change("01:01", action=facts.DELETED)
+    assert [text for _, text, _ in said(night)] == [
+        "root created shop/a and 2 more objects",
+        "root created shop/d",
+        "root deleted shop/collector",
+    ]
+
+
 def test_a_repeat_does_not_fold_across_a_change():
     night = Night()
     night.exit("01:00", "attic")
