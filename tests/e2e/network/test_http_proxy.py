@@ -233,7 +233,7 @@ def test_a_wrong_password_is_told_and_not_shown(site):
     site.reports("issuer/refused", "Tunnel connection failed")
     said = site.says("backup", "list", f"--repository=s3:{url}/site", site.credentials())
     assert "check http_proxy" in said
-    site.says("status")
+    site.says("status", "-v")
     site.says("events", "-A")
     site.configure(site.url)
     site.notify(url)
