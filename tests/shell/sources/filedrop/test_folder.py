@@ -136,7 +136,8 @@ async def test_edits_apply_at_once_and_deletions_when_the_folder_is_quiet(world,
     world.write("a.yaml", manifest("x", "y"))
     world.write("b.yaml", manifest("z"))
     async with world.agent():
-        await world.value_is("z", "1")
+        await world.state_is("a.yaml", "Applied")
+        await world.state_is("b.yaml", "Applied")
         world.write("a.yaml", manifest("x", "new", value="2"))
         (world.directory / "b.yaml").unlink()
         await kept(world, "the folder has been quiet for 3 s")
