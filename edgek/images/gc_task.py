@@ -81,6 +81,7 @@ class ImageCollector:
         self._refused: set[str] = set()  # the ids that `discard` could not remove
         self.sharing: Spares | None = None
         self.removed: Callable[[set[str]], Awaitable[None]] | None = None  # gets the ids
+        self.make_room: Callable[[], Awaitable[None]] | None = None  # before any image goes
         self.listed: Callable[[tuple[StoredImage, ...]], None] = lambda _: None
         self.images: tuple[StoredImage, ...] | None = None  # the last listing
         self._listing = trio.Lock()
@@ -113,6 +114,8 @@ class ImageCollector:
     async def _check(self) -> bool:
         """Return False if the disk is too full and no more images can be removed."""
         self._history.mark_used(self._in_use(), trio.current_time())
+        if self.make_room is not None and self._is_short(was_short=False):
+            await self.make_room()
         full = self._used() >= self._rules.high_percent
         if full or not self._listed:
             images = await self.refresh()

@@ -567,6 +567,7 @@ class ActionRunner:
             log_path=log_path,
             log_bytes_max=deps.config.container_log_bytes_max,
             keeps_log=keeps_log,
+            origin=state.origin.label if state.origin else "",
             termination_file=termination_file,
             controllers=deps.runtime_info.controllers,
             is_cgroup_v2=info is not None and info.is_cgroup_v2,

@@ -89,6 +89,7 @@ from edgek.pods.eviction.evictor import Evictor
 from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.kept_addresses import KeptAddresses
+from edgek.pods.logs import origin
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
 from edgek.pods.reporting.usage import Gauge
@@ -104,6 +105,7 @@ from edgek.util.tasks.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from edgek.images.sharing import Sharing
+    from edgek.pods.logs.keeper import Keeper
 
 log = logging.getLogger(__name__)
 
@@ -292,6 +294,7 @@ class _PodManager:
             self._collector.listed = self._repair.listed
             deps.images.guard = self._repair
         self._shared = OnDemand(self._start_sharing)
+        self._ended_logs = OnDemand(self._start_ended_logs)
         deps.images.sharing = self._sharing
         self._collector.removed = deps.images.access.forget
         deps.images.pulled = partial(self._collector.changed, images=True)
@@ -338,6 +341,8 @@ class _PodManager:
             self._adopt_leases()
             self._deps.grants.listen(self._grants_changed)
             self._pods.adopted.set()
+            if os.path.exists(self._deps.config.state_dir / origin.FOLDER):  # noqa: ASYNC240
+                self._ended_logs.get()
             self._nursery.start_soon(self._collector.run)
             self._nursery.start_soon(self._await_sharing)
             self._nursery.start_soon(self._await_archives)
@@ -368,6 +373,18 @@ class _PodManager:
         from edgek.pods.logs import links
 
         await links.run(self._deps)
+
+    def _start_ended_logs(self) -> Keeper:
+        from edgek.pods.logs.keeper import Keeper
+
+        keeper = Keeper(self._deps)
+        self._collector.make_room = keeper.tidy
+        self._nursery.start_soon(keeper.run)
+        return keeper
+
+    async def _keep_logs(self, state: PodState) -> None:
+        if state.origin is not None:
+            await self._ended_logs.get().keep(state, state.origin)
 
     async def follow_health(self) -> None:
         """Report Podman's health, and wake the workers when it recovers."""
@@ -603,6 +620,8 @@ class _PodManager:
                 worker.rivals.add(other)
                 other.rivals.add(worker)
         listed = tuple(listed)
+        worker.state.origin = origin.origin_of(pod, listed, self._deps.snapshot)
+        worker.keep_logs = None if left else self._keep_logs
         now = {"wall": time.time(), "mono": trio.current_time()}
         worker.state.observed = adopt.remembered(pod, listed, **now)
         worker.observe(listed)

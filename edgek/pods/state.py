@@ -26,6 +26,7 @@ from edgek.host.runtime.model import (
 )
 from edgek.pods.exec.attach import FirstClient
 from edgek.pods.files import PodFiles
+from edgek.pods.logs.origin import Origin
 from edgek.pods.plan import finished
 from edgek.pods.reporting import quoting
 from edgek.util.classes import define, evolve, field, frozen
@@ -46,6 +47,7 @@ class PodState:
     files: PodFiles
     objects: Pinned  # the ConfigMaps and Secrets that it uses
     observed: ObservedPod = field(factory=ObservedPod)
+    origin: Origin | None = None  # without one, its logs go with it
     quarantined: bool = False  # it is not in the store and has no tombstone
     gone: bool = False  # it has a tombstone, or is bound to another node
     released: bool = False  # it was told to stop, and holds no device and no mount any more

@@ -167,6 +167,7 @@ class PodWorker:
         self._folder_watches: dict[int, FolderWatch] = {}  # by the container's pid
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
+        self.keep_logs: Callable[[PodState], Awaitable[None]] | None = None
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
         self.rivals: set[PodWorker] = set()  # pods with its name or some of its data
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
@@ -841,6 +842,8 @@ class PodWorker:
         state = self.state
         if self._deps.network is not None:
             await self._deps.network.detach(state.uid)
+        if self.keep_logs is not None:
+            await self.keep_logs(state)
         await self._deps.clear(state.uid)
         self._deps.addresses.kept.note(state.pod, state.address, ends=True)
         found = self._deps.snapshot.find(state.key)

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import complete, options, pod_arguments
-from edgek.client import durations, kinds, pods
+from edgek.client import durations, kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
 from edgek.client.http import Answer, Client
@@ -77,9 +77,12 @@ def logs(
     if bool(args) == bool(selector or everything):
         raise Failure("specify which pods", "give a pod name, KIND/NAME, -l LABELS or --all")
     all_containers |= everything and not container
-    if follow and args:
-        _await_pods(client, namespace, pod_arguments.target(client, namespace, *args))
-    sources = _sources(client, args, namespace, selector, container, all_containers)
+    try:
+        if follow and args:
+            _await_pods(client, namespace, pod_arguments.target(client, namespace, *args))
+        sources = _sources(client, args, namespace, selector, container, all_containers)
+    except Failure as failure:
+        sources = _of_ended_pod(client, namespace, args, failure, container, all_containers)
     query = {
         "follow": "true" if follow else "",
         "previous": "true" if previous else "",
@@ -138,6 +141,28 @@ def _sources(
         where = "" if namespace == "default" else f" -n {namespace}"
         raise Failure("no pods found", f"list them: edgek get pods --show-labels{where}")
     return [source for pod in found for source in _containers(pod, container, all_containers)]
+
+
+def _of_ended_pod(
+    client: Client,
+    namespace: str,
+    args: tuple[str, ...],
+    failure: Failure,
+    container: str,
+    all_containers: bool,
+) -> list[Source]:
+    """Return the kept logs of a pod that `failure` says is gone. Otherwise raise `failure`."""
+    if failure.reason != "NotFound" or not args:
+        raise failure
+    pod = targets.one(("pod", *args) if len(args) == 1 and "/" not in args[0] else args)
+    if pod.kind.name != "Pod":
+        raise failure
+    try:
+        record = client.get(f"{pod.kind.path(namespace, pod.name, 'log')}?kept=record")
+    except Failure as unkept:
+        failure.hint = "; ".join(filter(None, (failure.hint, unkept.hint)))
+        raise failure from None
+    return [(pod.name, name) for name in (record["containers"] if all_containers else [container])]
 
 
 def _containers(pod: dict[str, Any], container: str, everything: bool) -> list[Source]:

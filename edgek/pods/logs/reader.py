@@ -184,9 +184,9 @@ class LogFile:
 
     async def read_cold(self, length: int, at: int) -> bytes:
         """Read in a thread, because the data may not be in the page cache."""
-        return await trio.to_thread.run_sync(self._read, length, at, limiter=_READERS)
+        return await trio.to_thread.run_sync(self.read, length, at, limiter=_READERS)
 
-    def _read(self, length: int, at: int) -> bytes:
+    def read(self, length: int, at: int) -> bytes:
         data, start = b"", 0
         for _, fd, size in self._older:
             wanted = min(length - len(data), start + size - at - len(data))

@@ -36,7 +36,8 @@ from edgek.cluster.cache import port_reports
 from edgek.controllers.admission.steps.podsecurity import ENFORCE
 from edgek.errors import BadRequest, EdgekError, PeerUnavailable
 from edgek.host.runtime.exec.overrides import Overrides, rules_of
-from edgek.server.context import Context, fetch_pod
+from edgek.pods.logs.reader import LogOptions, since_time
+from edgek.server.context import Context, fetch_pod, key_of
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
 from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward, remote_command
@@ -101,6 +102,8 @@ async def _send_only(produce: Callable[[Socket], Awaitable[None]], socket: Socke
 
 def _log(context: Context, route: ApiRoute, request: Request) -> Stream:
     query = request.query
+    if _is_for_ended_pod(context, route, query):
+        return _ended_log(context, route, request)
     pod, container = pod_and_container(context, route, query)
     since = _since(query, context.now())
     if node := forward.elsewhere(context, request, pod):
@@ -124,6 +127,25 @@ def _log(context: Context, route: ApiRoute, request: Request) -> Stream:
                 await send(chunk)
 
     return Stream(produce, TEXT, paged=True)
+
+
+def _is_for_ended_pod(context: Context, route: ApiRoute, query: Query) -> bool:
+    if kept := query.get("kept"):
+        return kept != "never"
+    return context.store.get(key_of(route)) is None
+
+
+def _ended_log(context: Context, route: ApiRoute, request: Request) -> Stream:
+    from edgek.server.streams import ended_logs
+
+    query = request.query
+    options = LogOptions(
+        tail=query.integer("tailLines"),
+        since=since_time(_since(query, context.now())),
+        timestamps=query.flag("timestamps"),
+        limit_bytes=query.integer("limitBytes", least=1),
+    )
+    return ended_logs.answer(context, route, request, options)
 
 
 def _switched_off(pod: Pod, node: str) -> PeerUnavailable:

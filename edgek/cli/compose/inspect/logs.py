@@ -268,7 +268,7 @@ class _Log:
 
     def _request(self, client: Client, query: dict[str, str]) -> Iterator[bytes]:
         """Yield the raw lines of one run, if it has a log."""
-        query |= {"container": self.container.container, "timestamps": "true"}
+        query |= {"container": self.container.container, "timestamps": "true", "kept": "never"}
         if self._read_up_to > 1:
             since = time.gmtime(self._read_up_to - 1)
             query["sinceTime"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", since)

@@ -88,7 +88,7 @@ def _print_log(client: Client, pod: Pod, printed: Printed, console: Terminal) ->
     path = kinds.find("pods").path(pod.key.namespace, pod.key.name, "log")
     skip = count if count < ROTATED_BYTES else 0
     with suppress(Failure):  # The next poll says why, and tries again.
-        for chunk in client.stream(f"{path}?follow=true&container={name}").chunks():
+        for chunk in client.stream(f"{path}?follow=true&kept=never&container={name}").chunks():
             new, skip = chunk[skip:], max(0, skip - len(chunk))
             console.progress(())
             sys.stdout.buffer.write(new)

@@ -41,6 +41,7 @@ DEVICES = LABEL + "devices"  # comma-separated paths of the devices that it hold
 IMAGE = LABEL + "image"  # the name in the manifest; Podman is given the image id
 HEALTH = LABEL + "healthcheck"  # its image's, as JSON
 FINISHES = LABEL + "finishes"  # on a pod that does not run again once it is stopped
+ORIGIN = LABEL + "origin"  # whose its logs are, in case the pod is not in the store
 UNENFORCED = LABEL + "unenforced"  # space-separated limits that it was created without
 
 CPU_PERIOD_US = 100_000  # the kernel's and Kubernetes' default CFS period
@@ -117,6 +118,7 @@ class ContainerInputs:
     fenced: str = ""  # its lease identity, if it is fenced
     ids: Ids | None = None  # of the pod's user namespace; None: not known
     keeps_log: bool = True
+    origin: str = ""
     shm: Path | None = None  # where Podman has mounted the pod's /dev/shm
 
 
@@ -220,6 +222,7 @@ def _container_labels(
         IMAGE: container.image or "",
     }
     optional = {
+        ORIGIN: inputs.origin,
         HEALTH: inputs.image.health,
         FENCED: inputs.fenced,
         DEVICES: ",".join(inputs.held),

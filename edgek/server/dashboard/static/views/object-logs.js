@@ -55,7 +55,7 @@ function Source({ pod: { metadata }, container, status, cursor, previous, onLine
         const began = live.phase, read = cursor.reader();
         if (live.status?.restartCount > live.restarts) cursor.add("The container was restarted.", true);
         live.restarts = live.status?.restartCount;
-        const query = new URLSearchParams({ container, previous, follow: !previous, timestamps: true, tailLines: LINES_MAX });
+        const query = new URLSearchParams({ container, previous, follow: !previous, timestamps: true, tailLines: LINES_MAX, kept: "never" });
         // The agent turns this time into an age, which a slow request shifts, so ask for a little more.
         const since = Date.parse(`${cursor.time.slice(0, 19)}Z`) - OVERLAP_MS;
         if (since) query.set("sinceTime", new Date(since).toISOString().replace(".000", ""));
