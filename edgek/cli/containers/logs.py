@@ -258,7 +258,7 @@ def _as_they_start(
                 seen.add(run)
                 since = {}
                 if c.get("containerID") in containers and (started := _started_at(c)):
-                    since = {"sinceTime": started, "sinceSeconds": ""}
+                    since = {"sinceTime": started, "sinceSeconds": "", "lastRun": "true"}
                 containers.add(c.get("containerID", ""))
                 yield _tried(namespace, (meta["name"], c["name"]), query | since, [])
 

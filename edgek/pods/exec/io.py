@@ -102,15 +102,21 @@ class NodePodIO:
         tail: int | None = None,
         timestamps: bool = False,
         limit_bytes: int | None = None,
+        after: tuple[str, ...] = (),
+        last_run: bool = False,
     ) -> AsyncGenerator[bytes]:
         """With `follow` it ends when the container has ended. `since_s` is the age of the oldest
         wanted line, and `tail` counts lines. Errors are raised from the first step of the
-        iteration. A part of a line is passed on as it comes, so a chunk may end inside one."""
+        iteration. A part of a line is passed on as it comes, so a chunk may end inside one.
+        `after` is as in `LogOptions`. `last_run` omits a Compose container's earlier runs."""
         self._check(pod, container)
         uid = pod.metadata.uid or ""
         options = LogOptions(
             tail=tail, since=since_time(since_s), timestamps=timestamps, limit_bytes=limit_bytes
         )
+        options = evolve(options, after=after)
+        if last_run and self.pods and (newest := self.pods.newest(uid, container)):
+            options = evolve(options, start=newest.log_from, since=None)
         if previous and (ended := self._previous_run(pod, container)):
             attempt, follow = ended.log, False
             options = evolve(options, start=ended.start, end=ended.end)

@@ -43,7 +43,8 @@ def parse_line(raw: bytes) -> Line | None:
 class Assembler:
     """Turns chunks of a log file into the output that a reader asked for.
 
-    Lines older than `since` (Unix time) are skipped. `timestamps` prefixes each line with its time.
+    The output begins with the first line that is not older than `since` (Unix time), and has all
+    later ones, since the clock may have gone back. `timestamps` prefixes each line with its time.
     The output ends after `limit_bytes`."""
 
     def __init__(
@@ -73,6 +74,10 @@ class Assembler:
             self._left -= len(out)
         return out
 
+    def go_live(self) -> None:
+        """Pass all further lines. They are being written now, whatever the clock says."""
+        self._since = None
+
     def restart(self) -> None:
         """Discard an incomplete line, because the file was rotated."""
         self._rest, self._skipping = b"", False
@@ -95,7 +100,9 @@ class Assembler:
         if self._since is None:
             return True
         at = self._clock.seconds(line.time)
-        return at is None or at >= self._since
+        if at is not None and at >= self._since:
+            self._since = None
+        return at is None or self._since is None
 
     def _render(self, line: Line) -> Iterator[bytes]:
         if self._timestamps and not self._inside.get(line.stream):

@@ -21,6 +21,7 @@ import trio
 
 from edgek.errors import NotFound, TooManyRequests
 from edgek.host.runtime.model import LogPosition
+from edgek.pods.logs import resuming
 from edgek.pods.logs.lines import Assembler, TailCounter
 from edgek.pods.logs.rotation import numbered
 from edgek.util.classes import frozen
@@ -44,6 +45,9 @@ class LogOptions:
     limit_bytes: int | None = None  # of output
     start: LogPosition = (0, 0)
     end: LogPosition | None = None  # None: the end of the log
+    # Timestamps of lines that the client has. With them, `since` is ignored, and the first line is
+    # "after STAMP" if the output starts at or just before that line, or "after " if all is new.
+    after: tuple[str, ...] = ()
 
 
 class Writer(Protocol):
@@ -90,8 +94,9 @@ async def read_log(
     Without `writer`, stop at the current end. With it, yield an empty chunk there, then follow
     until the writer is gone or the byte limit is reached. Raises NotFound if there is no such log,
     and TooManyRequests if FOLLOWERS_MAX clients are already following."""
+    since = None if options.after else options.since
     assembler = Assembler(
-        since=options.since, timestamps=options.timestamps, limit_bytes=options.limit_bytes
+        since=since, timestamps=options.timestamps, limit_bytes=options.limit_bytes
     )
     with ExitStack() as stack:
         file = stack.enter_context(LogFile(path))
@@ -99,6 +104,8 @@ async def read_log(
         file.at = file.offset_of(options.start)
         if options.tail is not None:
             file.at = max(file.at, await _tail_offset(file, options.tail, size))
+        if options.after:
+            yield await _resume(file, options.after)
         while file.at < size and not assembler.full():
             data = await file.read_cold(min(CHUNK_BYTES, size - file.at), file.at)
             if not data:
@@ -108,6 +115,7 @@ async def read_log(
                 yield out
         if writer is None or assembler.full():
             return
+        assembler.go_live()
         stack.enter_context(_one_more_follower())
         inotify = stack.enter_context(Inotify())
         over = False
@@ -127,6 +135,18 @@ async def read_log(
             if over or file.removed():
                 return
             over = await _wait(inotify, path.name, writer)
+
+
+async def _resume(file: LogFile, after: tuple[str, ...]) -> bytes:
+    """Move on to the last of these lines that is still ahead. Return the line that names it."""
+    stamps = [stamp.encode() for stamp in after]
+    found = await trio.to_thread.run_sync(
+        resuming.find, file.read, file.size(), stamps, limiter=_READERS
+    )
+    if found is None or found.offset < file.at:
+        return b"after \n"
+    file.at = max(file.at, found.start)
+    return b"after " + found.stamp + b"\n"
 
 
 async def _wait(inotify: Inotify, name: str, writer: Writer) -> bool:

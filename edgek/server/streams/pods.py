@@ -13,6 +13,8 @@ An attach with `replay` begins with the output that is in the log.
 
 A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
 uses log.edgek.dev, with the channels 1 and 3, because a browser cannot read why a handshake failed.
+A follower resumes with `after` (see `LogOptions`). It also sends `sinceTime`, for the previous
+release, which answers without the first line that says where the log goes on.
 
 Source: Kubernetes' remotecommand constants; KEP-4006.
 """
@@ -49,6 +51,7 @@ SUBPROTOCOLS = ("v5.channel.k8s.io", "v4.channel.k8s.io")
 LOG_PROTOCOLS = ("log.edgek.dev", "binary.k8s.io", "base64.binary.k8s.io", "")
 STDIN, STDOUT, STDERR, ERROR, RESIZE, CLOSE = 0, 1, 2, 3, 4, 255
 VARIABLES = 254
+AFTER_MAX = 4
 VARIABLES_TIMEOUT_S = 30.0
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
@@ -119,6 +122,8 @@ def _log(context: Context, route: ApiRoute, request: Request) -> Stream:
         tail=query.integer("tailLines"),
         timestamps=query.flag("timestamps"),
         limit_bytes=query.integer("limitBytes", least=1),
+        after=tuple(query.all("after")[:AFTER_MAX]),
+        last_run=query.flag("lastRun"),
     )
 
     async def produce(send: Send) -> None:

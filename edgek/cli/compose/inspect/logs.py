@@ -2,7 +2,8 @@
 
 A host keeps the logs of a container's last two runs. Each line is requested with its time, so that
 a reader can go on after a restart or a lost connection without repeating a line. A burst of lines
-shares one time, so the reader also counts the lines that it has read of the last time.
+shares one time, so the reader also counts the lines that it has read of the last time. That time
+only names the line to the host: after the clock has gone back, later lines have earlier times.
 """
 
 from __future__ import annotations
@@ -16,8 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime
-from itertools import groupby
-from operator import attrgetter
+from itertools import chain, dropwhile
 from typing import NamedTuple
 from urllib.parse import urlencode
 
@@ -33,12 +33,15 @@ from edgek.client import durations
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.projects.compose.names import dns_name
+from edgek.util.classes import define, evolve
 
 TICK_S = 0.2  # how often a follower asks whether it is done
 REFRESH_S = 3.0  # It lists the services this often even if no pod has changed.
 RECONNECT_S = 60.0  # An agent that restarts is back within this time.
 RESTART_S = 3.0  # `logs -f` waits this long for services to return after the last has ended.
 LINES_WAITING_MAX = 1000
+MARKS_MAX = 4  # logs of one container in which a reader remembers its place
+_AFTER = b"after "  # begins the line in which the host says where the log goes on
 _COLOURS = (36, 33, 32, 35, 34)
 _NO_LOG = ("BadRequest", "NotFound")  # The container has not run yet, or its pod is gone.
 
@@ -230,14 +233,23 @@ class _Printer:
         output.flush()
 
 
+@define
+class _Mark:
+    """The last line that was read of one log."""
+
+    stamp: bytes = b""
+    at: float = 0.0
+    count: int = 0  # of the lines in a row with that stamp
+
+
 class _Log:
     """Reads one container's log, and remembers how far. Its methods raise Failure."""
 
     def __init__(self, container: Container, span: Span) -> None:
         self.container = container
         self._span = span
-        self._read_up_to = span.since
-        self._read_count = 0  # of the lines with exactly that time
+        self._since = span.since  # until a line has reached it
+        self._marks: deque[_Mark] = deque(maxlen=MARKS_MAX)  # the one used last comes last
 
     def history(self, client: Client) -> Iterable[Line]:
         """Return the lines so far."""
@@ -246,49 +258,85 @@ class _Log:
             return self.unread(client)
         # Even for a tail of 0, the last line tells where to go on.
         count = max(tail, 1)
-        last = deque(self.unread(client, tailLines=str(count)), maxlen=count)
-        if last and last[0].at == last[-1].at:  # A burst has to be counted from its first line.
-            self._read_count = 0
-            last = deque(self.unread(client), maxlen=count)
-        return last if tail else ()
+        lines: deque[Line] = deque(maxlen=tail)
+        for query in self._queries():
+            last = list(self._read(client, query | {"tailLines": str(count)}))
+            if last and last[0].at == last[-1].at:  # A burst has to be counted from its first line.
+                self._marks[-1].count = 0
+                last = list(deque(self._read(client, query), maxlen=count))
+            lines += last
+        return lines
 
     def unread(self, client: Client, **query: str) -> Iterator[Line]:
         """Yield the new lines. Those of a container that was just created anew come first."""
+        for run in self._queries():
+            yield from self._read(client, query | run)
+
+    def _queries(self) -> list[dict[str, str]]:
         last = self.container.status.get("lastState", {}).get("terminated", {}).get("containerID")
         is_one_log = last is not None and last == self.container.status.get("containerID")
-        for previous in ("false",) if is_one_log else ("true", "false"):
-            start = (self._read_up_to, self._read_count)
-            lines = self._parse(self._request(client, {**query, "previous": previous}))
-            for at, burst in groupby(lines, key=attrgetter("at")):
-                for count, line in enumerate(burst, 1):
-                    if (at, count) > start and at <= self._span.until:
-                        self._read_up_to = at
-                        self._read_count = count
-                        yield line
+        return [{"previous": text} for text in (("false",) if is_one_log else ("true", "false"))]
+
+    def _read(self, client: Client, query: dict[str, str]) -> Iterator[Line]:
+        """Yield the new lines of one log."""
+        mark = _Mark()
+        stamped = _stamped(self._request(client, query))
+        first = next(stamped, None)
+        if first is None:
+            return
+        if self._marks and first.text.startswith(_AFTER) and not first.stamp:
+            stamp = first.text.removeprefix(_AFTER)
+            mark = next((known for known in self._marks if known.stamp == stamp), mark)
+            new = _after(evolve(mark), stamped) if mark.stamp else stamped
+        else:  # It is the first read, or the host's release can only go by the time.
+            start = max(((known.at, known.count) for known in self._marks), default=(0.0, 0))
+            new = dropwhile(lambda line: (line.at, line.number) <= start, chain([first], stamped))
+        for line in new:
+            mark.stamp, mark.at, mark.count = line.stamp, line.at, line.number
+            if not self._marks or self._marks[-1] is not mark:
+                self._marks = deque((m for m in self._marks if m is not mark), MARKS_MAX)
+                self._marks.append(mark)
+            if self._since <= line.at <= self._span.until:
+                self._since = 0.0
+                yield Line(self.container, line.at, line.text)
 
     def _request(self, client: Client, query: dict[str, str]) -> Iterator[bytes]:
         """Yield the raw lines of one run, if it has a log."""
-        query |= {"container": self.container.container, "timestamps": "true", "kept": "never"}
-        if self._read_up_to > 1:
-            since = time.gmtime(self._read_up_to - 1)
-            query["sinceTime"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", since)
+        fixed = {"container": self.container.container, "timestamps": "true", "kept": "never"}
+        pairs = [*(query | fixed).items(), *(("after", m.stamp.decode()) for m in self._marks)]
+        if (since := max((mark.at for mark in self._marks), default=self._since)) > 1:
+            pairs.append(("sinceTime", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(since - 1))))
         meta = self.container.pod["metadata"]
         path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}/log"
         with tolerating(*_NO_LOG):
-            yield from client.stream(f"{path}?{urlencode(query)}", "text/plain").lines()
+            yield from client.stream(f"{path}?{urlencode(pairs)}", "text/plain").lines()
 
-    def _parse(self, raw_lines: Iterable[bytes]) -> Iterator[Line]:
-        """The rest of a line that the container's other stream has interrupted has no time of its
-        own, and gets that of the line before it."""
-        at = 0.0
-        for raw in raw_lines:
-            stamp, _, rest = raw.partition(b" ")
-            text = raw
-            if stamp[10:11] == b"T":
-                with suppress(ValueError):
-                    at = datetime.fromisoformat(stamp.decode()).timestamp()
-                    text = rest
-            yield Line(self.container, at, text)
+
+class _Stamped(NamedTuple):
+    stamp: bytes
+    at: float
+    number: int  # among the lines in a row with that stamp, from 1
+    text: bytes
+
+
+def _stamped(raw_lines: Iterable[bytes]) -> Iterator[_Stamped]:
+    """The rest of a line that the container's other stream has interrupted has no time of its
+    own, and gets that of the line before it."""
+    line = _Stamped(b"", 0.0, 0, b"")
+    for raw in raw_lines:
+        stamp, at, text = line.stamp, line.at, raw
+        word, _, rest = raw.partition(b" ")
+        if word[10:11] == b"T":
+            with suppress(ValueError):
+                stamp, at, text = word, datetime.fromisoformat(word.decode()).timestamp(), rest
+        line = _Stamped(stamp, at, line.number + 1 if stamp == line.stamp else 1, text)
+        yield line
+
+
+def _after(mark: _Mark, lines: Iterator[_Stamped]) -> Iterator[_Stamped]:
+    """Skip the lines up to the mark, which is among them."""
+    burst = dropwhile(lambda line: line.stamp != mark.stamp, lines)
+    return dropwhile(lambda line: line.stamp == mark.stamp and line.number <= mark.count, burst)
 
 
 class _Reader:

@@ -169,6 +169,7 @@ async def test_logs_pass_their_options_and_stream():
         assert (await client.ask("GET", f"{POD}/log?{query}")).body == b"three\n"
         assert pod_io.asked[-1] == {
             "pod": "web", "container": "c", "follow": False, "previous": True, "since_s": 60.0,
+            "after": (), "last_run": False,
             "tail": 1, "timestamps": True, "limit_bytes": 9,
         }  # fmt: skip
         assert (await client.ask("GET", f"{POD}/log?tailLines=-1")).status == 400

@@ -59,6 +59,7 @@ function Source({ pod: { metadata }, container, status, cursor, previous, onLine
         // The agent turns this time into an age, which a slow request shifts, so ask for a little more.
         const since = Date.parse(`${cursor.time.slice(0, 19)}Z`) - OVERLAP_MS;
         if (since) query.set("sinceTime", new Date(since).toISOString().replace(".000", ""));
+        if (cursor.stamp) query.set("after", cursor.stamp);
         let failed = false;
         setError();
         await readLog(`/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}/log?${query}`, (text) => {
