@@ -24,7 +24,8 @@ _OF_PODMAN = {
     "cgroups": f"find {MANAGER} -name 'libpod-*'",
     "markers": "ls /run/edgek/cleanups",
     "sandboxes": "ls /run/edgek/sandboxes",
-    "folders of pods": "find /run/edgek/pods /var/lib/edgek/pods -mindepth 1 -maxdepth 1",
+    "folders of pods": "find /run/edgek/pods /var/lib/edgek/pods -mindepth 1 -maxdepth 1"
+    " ! -name ended",  # That one has the end of their logs.
 }
 
 

@@ -67,7 +67,7 @@ class Host:
 
     async def kept(self):
         await trio.sleep(60)
-        return [record.name for record in ended.load(self.state_dir)]
+        return sorted(record.name for record in ended.load(self.state_dir))
 
     async def until_none(self):
         await self.rig.until(lambda: not list(self.state_dir.glob(f"{FOLDER}/*-*")))
@@ -135,7 +135,7 @@ async def test_three_pods_of_a_workload_stay_and_a_silent_one_displaces_none(hos
         await host.ran(name)
     await host.ran("silent", "")
     await host.ran("unlogged", annotations={NO_LOG: "main"})
-    assert await host.kept() == ["other", "b", "c", "d"]
+    assert await host.kept() == ["b", "c", "d", "other"]
 
 
 async def test_a_sweep_writes_for_its_failures_and_not_for_each_success(host, autojump_clock):
