@@ -66,3 +66,19 @@ def test_each_change_leaves_its_event(three: Trio) -> None:
     await_event(first, ef.HOST_BACK)
     await_event(third, ef.AGENT_STARTED, {ef.CLEAN: ef.FALSE})  # Light hosts share one boot.
     print(first.edgek("events"))
+
+    print(story := second.edgek("status", "--since", "1h"))
+    parts = (
+        "Pod default/crashes (container app) exited with code 28",
+        f"default/hello moved from {second.name} to",
+        "The host went silent",
+        f"default/hello moved from {third.name} to",
+        "The host is back, after a restart of its agent",
+    )
+    places = [story.index(part) for part in parts]
+    assert places == sorted(places)
+    assert story.count("The host went silent") == 1
+    print(second.edgek("why", "deploy/hello", "--since", "1h"))
+    print(crash := second.edgek("why", "pod/crashes", "--since", "1h"))
+    assert "It does not exist now" in crash
+    assert "Started container" in first.edgek("events", "--for", "deploy/hello")
