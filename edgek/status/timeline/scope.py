@@ -66,9 +66,13 @@ def choosing(
         yield
     if subject.kind == "Node":
         hosts = {subject.name}
-    chosen = []
+    chosen, exists = [], True  # What a host does after the subject's deletion is no part of it.
     for index, it in enumerate(occurrences):
-        if index in own or (it.about.kind == "Node" and _tells_of_host(it, subject, hosts, reader)):
+        if index in own:
+            chosen.append(it)
+            if facts.ACTION in it.facts and key_of(it.about) == subject:
+                exists = it.facts[facts.ACTION] != facts.DELETED
+        elif exists and it.about.kind == "Node" and _tells_of_host(it, subject, hosts, reader):
             chosen.append(it)
         yield
     return Chosen(chosen, frozenset(hosts))

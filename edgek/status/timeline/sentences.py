@@ -87,7 +87,7 @@ def _of_pod(it: Occurrence, name: str) -> str:
             way = f"from {it.facts[facts.FROM_HOST]} to {it.facts[facts.TO_HOST]}"
             why = _WHY_MOVED.get(it.facts.get(facts.CAUSE, ""), "")
             took_s = number(it, facts.READY_AFTER_S)
-            ready = "" if took_s is None else f", and was ready after {span(took_s)}"
+            ready = "" if took_s is None else f", and was ready after {span(max(took_s, 1))}"
             return f"{name} moved {way}{why}{ready}"
         case facts.EVICTED if it.facts.get(facts.CAUSE) == facts.DRAIN:
             return f"{name} was evicted for a drain"

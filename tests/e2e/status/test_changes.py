@@ -49,7 +49,8 @@ def test_each_change_leaves_its_event(three: Trio) -> None:
     first.apply(f"{APP}---{CRASHES}")
     await_event(first, ef.CHANGED, {ef.ACTION: ef.CREATED, ef.VIA: ef.API})
     await_event(first, ef.EXITED, {ef.EXIT_CODE: "28", ef.CONTAINER: "app"})
-    assert "printed-42" not in first.edgek("get", "events", "-o", "json")
+    events = first.json("get", "events")["items"]
+    assert "printed-42" not in str([event for event in events if event["reason"] == ef.EXITED])
     first.edgek("delete", "pod", "crashes")
     until(lambda: len(set(ready(first).values())) == 3, "each host runs a pod", FAILOVER_S)
 

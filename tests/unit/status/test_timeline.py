@@ -153,6 +153,17 @@ def test_a_hosts_story_has_its_pods_and_no_other_host():
     assert reasons == [facts.DISK_FULL, facts.EXITED, facts.HOST_GONE, facts.MOVED, facts.BOOTED]
 
 
+def test_the_story_of_an_object_has_no_hosts_while_it_is_deleted():
+    night = Night()
+    night.exit("01:00", "attic")
+    night.change("02:00", action=facts.DELETED)
+    night.of_host("03:00", "attic", facts.BOOTED)
+    night.change("04:00", action=facts.CREATED)
+    night.of_host("05:00", "attic", facts.DRAINING)
+    reasons = [it["reason"] for it in tell(night, KEY).entries]
+    assert reasons == [facts.EXITED, facts.CHANGED, facts.CHANGED, facts.DRAINING]
+
+
 def test_no_log_is_offered_that_shows_a_later_run():
     night = Night()
     night.exit("01:00", "attic")
