@@ -68,6 +68,7 @@ class Caution:
     cause: ObjectKey | None = None  # the object whose warning this one passes on
     successor: ObjectKey | None = None  # the new claim that has taken the warned claim's place
     steps: Steps = field(default=(), kw_only=True, converter=steps_of)  # by default, the remedy
+    released_remedy: str = field(default="", kw_only=True)  # for the id, if `remedy` has changed
     told: Explanation | None = field(default=None, kw_only=True)
 
 

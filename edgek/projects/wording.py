@@ -11,7 +11,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
-from edgek.api.remedies.advice import RETRY_UP, UP, command, namespace_words
+from edgek.api.remedies.advice import RETRY_UP, UP, changing, command, namespace_words
 from edgek.api.remedies.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
@@ -116,8 +116,8 @@ def edit(what: str, obj: Object) -> Step:
     if not is_of_compose(obj):
         return Step(f"{what}:", command("edit", obj.key))
     if CREATOR in meta.annotations or CREATOR in meta.labels:
-        return Step(f"{what} in the Compose file, and push it")
-    return Step(f"{what} in the Compose file, and run", UP)
+        return Step(f"{what} in the Compose file, and push it", changing(obj.key, Command()))
+    return Step(f"{what} in the Compose file, and run", changing(obj.key, UP))
 
 
 def has_up(workload: Object) -> bool:

@@ -33,6 +33,13 @@ def test_the_record_of_a_project_in_the_folder_names_its_release():
     assert records.document(node, applied)["data"] == doc["data"]
 
 
+def test_the_record_of_a_file_names_its_folder_and_its_drift():
+    doc = stored("filedrop/with-drift")
+    node, applied = records.parse(doc)
+    assert applied.drift == ("Deployment shop/web differs in spec.replicas",)
+    assert records.document(node, applied, "/etc/edgek")["data"] == doc["data"]
+
+
 def test_the_record_of_a_gitsource_names_its_held_projects():
     doc, config = stored("filedrop/git-held"), Config(node_name="n")
     store = MemoryStore(config)

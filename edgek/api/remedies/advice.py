@@ -12,13 +12,20 @@ from edgek.api.remedies.steps import Command, Expanded, Step, edgek
 
 UP = edgek("compose", "up", "-d")
 RETRY_UP = UP.plus("--retry")
+_CHANGING = ("edit", "set", "patch", "scale")
 
 
 def command(verb: str, key: ObjectKey, *arguments: str) -> Command:
     """For example, "edgek edit deployment/web -n shop"."""
     kind = "hpa" if key.kind == "HorizontalPodAutoscaler" else key.kind.lower()
     target = key.name if verb == "logs" else f"{kind}/{key.name}"
-    return edgek(*verb.split(), target, *arguments, *namespace_words(key))
+    line = edgek(*verb.split(), target, *arguments, *namespace_words(key))
+    return changing(key, line) if line.words[1] in _CHANGING else line
+
+
+def changing(key: ObjectKey, line: Command) -> Command:
+    """Return the command, marked as one that changes what the object's manifest states."""
+    return Command(line.words, key)
 
 
 def past_damage(command: str = "") -> str:
@@ -45,7 +52,8 @@ def login(registry: str, meta: ObjectMeta, secrets: Sequence[str]) -> Step:
     if COMPOSE_SERVICE not in meta.labels:
         return Step("run", create, " and name it in imagePullSecrets")
     refs = json.dumps({"imagePullSecrets": [{"name": each} for each in (*secrets, name)]})
-    patch = edgek("patch", "sa/default", "-n", where, "-p", refs)
+    account = ObjectKey("ServiceAccount", where, "default")
+    patch = changing(account, edgek("patch", "sa/default", "-n", where, "-p", refs))
     return Step("run", create, then=Step("run", patch))
 
 

@@ -7,10 +7,15 @@ command.
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from edgek.util.classes import field, frozen
+
+if TYPE_CHECKING:
+    from edgek.api.meta import ObjectKey
 
 
 class Expanded(str):
@@ -19,22 +24,50 @@ class Expanded(str):
     __slots__ = ()
 
 
+class FileName(str):
+    """A word with a file's name, which may have any bytes. It is shown as `shell_word` has it."""
+
+    __slots__ = ()
+
+
+def shell_word(name: str) -> str:
+    """Quote a file's name such that it is safe in a shell, on a terminal and between backticks."""
+    if name.isprintable() and set(name).isdisjoint("`'\\"):
+        return shlex.quote(name)
+    plain = (c if c.isalnum() or c in " ./:-_" else _escaped(c) for c in name)
+    return f"$'{''.join(plain)}'"
+
+
+def _escaped(character: str) -> str:
+    return "".join(f"\\x{byte:02x}" for byte in os.fsencode(character))
+
+
+def _typed(word: str) -> str:
+    if isinstance(word, Expanded):
+        return word
+    return shell_word(word) if isinstance(word, FileName) else shlex.quote(word)
+
+
 @frozen
 class Command:
     """A command as its words. Its `str` is the line that a person types."""
 
     words: tuple[str, ...] = ()
+    # The object whose manifest it changes. `projects/origins.py` names that one's file instead.
+    changes: ObjectKey | None = field(default=None, eq=False)
 
     def __bool__(self) -> bool:
         return bool(self.words)
 
     def __str__(self) -> str:
-        return " ".join(w if isinstance(w, Expanded) else shlex.quote(w) for w in self.words)
+        return " ".join(map(_typed, self.words))
 
     def plus(self, *words: str) -> Command:
-        return Command((*self.words, *words))
+        return Command((*self.words, *words), self.changes)
 
     def argv(self) -> list[str]:
+        if any(isinstance(word, FileName) and not word.isprintable() for word in self.words):
+            return ["bash", "-c", str(self)]  # JSON cannot hold every byte, and dash has no $''.
         needs_shell = any(isinstance(word, Expanded) for word in self.words)
         return ["sh", "-c", str(self)] if needs_shell else list(self.words)
 

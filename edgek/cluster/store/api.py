@@ -315,6 +315,10 @@ class Store(Protocol):
         """The write that gave an object its content, or NO_STAMP if the object is not stored."""
         ...
 
+    def last_client_edit(self, key: ObjectKey) -> WriteStamp:
+        """The last edit of an object through the API, or NO_STAMP if there is none."""
+        ...
+
     def commit(
         self, writes: Sequence[Write | Dismissal | RaiseLevel]
     ) -> Awaitable[Sequence[Written]]:

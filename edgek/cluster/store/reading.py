@@ -26,6 +26,7 @@ from edgek.cluster.store.api import (
 )
 from edgek.cluster.store.core import Core, StoreLimits, decode_live
 from edgek.cluster.store.documents import applied_keys
+from edgek.cluster.store.edits.authors import client_edits
 from edgek.cluster.store.group import Group, Pending, note_pending
 from edgek.cluster.store.history import Meta, check_start
 from edgek.cluster.store.layout import Reader
@@ -146,6 +147,11 @@ class ReadSide:
         value = self._reader.get(layout.RECORDS, layout.encode_key(key))
         spec = decode_live(key, value, self._prefix).record.registers.get("spec") if value else None
         return spec.stamp if spec else NO_STAMP
+
+    def last_client_edit(self, key: ObjectKey) -> WriteStamp:
+        value = self._reader.get(layout.RECORDS, layout.encode_key(key))
+        stamps = client_edits(decode_live(key, value, self._prefix).record) if value else ()
+        return max(stamps, default=NO_STAMP)
 
     def watch(self, kinds: Sequence[str] | None = None, since: Revision | None = None) -> Watch:
         if since is None:

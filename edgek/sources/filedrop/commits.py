@@ -176,8 +176,9 @@ class Committer:
         await self._store.commit(changes)
         return left
 
-    async def complete(self, applied: list[Applied]) -> None:
+    async def complete(self, applied: list[Applied]) -> bool:
         """Rewrites records with the uids of new objects. If this fails, `index` fills them in.
+        Returns whether it succeeded.
 
         A record of an earlier release is left as it is, since its last write is its origin."""
         try:
@@ -185,6 +186,8 @@ class Committer:
                 await self._store.commit(changes)
         except EdgekError as error:
             log.warning("filedrop.record_incomplete files=%d cause=%s", len(applied), error)
+            return False
+        return True
 
     async def admitted(
         self, name: str, manifests: tuple[Manifest, ...], deletes: Keyed
@@ -282,7 +285,8 @@ class Committer:
 
     def _record(self, applied: Applied) -> Write:
         key = records.key_of(self._node, applied.file)
-        return Apply(key, records.document(self._node, applied))
+        folder = shown(str(self._config.manifests_dir.absolute()))
+        return Apply(key, records.document(self._node, applied, folder))
 
     def _complete(self, applied: Applied) -> Applied:
         """Fills in uids that a crash kept out of the record. Nothing could replace the objects
@@ -317,7 +321,11 @@ def _left(before: Applied, removal: core.Delete) -> Applied | None:
         return evolve(before, objects={**kept, **dict(removal.held)}, held=held)
     # Without its hash: the same file put back is a new one.
     hash_ = core.UNSURE if removal.unsure and before.hash else ""
-    return evolve(before, hash=hash_, objects=dict(removal.held), held=held) if held else None
+    return (
+        evolve(before, hash=hash_, objects=dict(removal.held), held=held, drift=())
+        if held
+        else None
+    )
 
 
 def _placed(error: FieldError, name: str, manifest: Manifest) -> FieldError:

@@ -74,6 +74,7 @@ class Applied:
     objects: Mapping[ObjectKey, str] = field(factory=dict)
     held: frozenset[ObjectKey] = frozenset()
     origin: FileOrigin = field(factory=FileOrigin)
+    drift: tuple[str, ...] = ()  # how its objects differ from it, one line for each
 
     @property
     def listed(self) -> tuple[ObjectKey, ...]:

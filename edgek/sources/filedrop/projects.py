@@ -111,6 +111,14 @@ class Projects:
             self.unused[name] = why
         return Read(None)
 
+    def is_head(self, name: str) -> bool:
+        return name in self._built
+
+    async def rebuilt(self, head: str) -> Read:
+        """Build a project only to look at its objects. The result is not kept, and not applied."""
+        project = await self._build(head, self._built[head], has_pulled=True)
+        return Read(project.seen, manifests=project.manifests)
+
     def take_over(self, applied: Collection[str]) -> bool:
         """Whether a file was applied by itself, and the project that replaces it is not yet."""
         return any(part in applied and head not in applied for part, head in self.parts.items())

@@ -2,7 +2,8 @@
 
 A record is written in the same transaction as its objects, so the two agree after a crash or a
 restore from backup. Deleting a record deletes no object: the file is applied again at the next
-start. Earlier releases ignore `origin` and `release`, and do not write them.
+start. Earlier releases ignore `origin`, `release`, `folder` and `drift`, and
+do not write them.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ def key_of(node: str, file: str) -> ObjectKey:
     return ObjectKey("ConfigMap", RECORDS_NAMESPACE, f"{RECORDS_PREFIX}{node[:200]}-{digest}")
 
 
-def document(node: str, applied: Applied) -> dict[str, Any]:
+def document(node: str, applied: Applied, folder: str = "") -> dict[str, Any]:
     """The ConfigMap of one file. Objects are lines of kind, namespace, name, uid, and "held"."""
     lines = [
         "\t".join((k.kind, k.namespace, k.name, uid, "held" if k in applied.held else ""))
@@ -32,7 +33,11 @@ def document(node: str, applied: Applied) -> dict[str, Any]:
     ]
     key = key_of(node, applied.file)
     origin = " ".join(map(str, (applied.origin.installation, *applied.origin.births)))
-    release = {"release": applied.origin.release} if applied.origin.release else {}
+    optional = {
+        "release": applied.origin.release,
+        "folder": folder,
+        "drift": "\n".join(applied.drift),
+    }
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -45,7 +50,7 @@ def document(node: str, applied: Applied) -> dict[str, Any]:
             "directory": applied.directory,
             "objects": "\n".join(lines),
             "origin": origin,
-            **release,
+            **{name: value for name, value in optional.items() if value},
         },
     }
 
@@ -66,8 +71,9 @@ def parse(doc: Document) -> tuple[str, Applied] | None:
                 held.add(key)
         installation, *births = data.get("origin", "").split(" ")
         origin = FileOrigin(installation, tuple(map(int, births)), release=data.get("release", ""))
+        drift = tuple(data.get("drift", "").splitlines())
         return data["node"], Applied(
-            data["file"], data["hash"], data["directory"], objects, frozenset(held), origin
+            data["file"], data["hash"], data["directory"], objects, frozenset(held), origin, drift
         )
     except KeyError, ValueError:
         return None

@@ -43,6 +43,7 @@ from edgek.host.facts.health import HealthRegistry
 from edgek.sources.filedrop import core, reading, records
 from edgek.sources.filedrop.commits import Committer
 from edgek.sources.filedrop.core import Applied, Apply, Complain, Delete, ManifestFile
+from edgek.sources.filedrop.drift import Drift
 from edgek.sources.filedrop.reading import KUSTOMIZATIONS, Read, identity_of, read, shown, sync
 from edgek.sources.filedrop.status import FileStatus, health, ignored, status
 from edgek.sources.filedrop.watching import QUIET_S, SETTLE_S, DirectoryWatcher
@@ -106,6 +107,9 @@ class FileDrop:
             lambda: {*self._seen, *self._index, *(self._projects.parts if self._projects else ())},
             self._on_listed,
             self._on_unlisted,
+        )
+        self._drift = Drift(
+            config, store, cache, lambda: self._index, lambda: self._watching.retry_in(0.0)
         )
 
     def status(self) -> tuple[FileStatus, ...]:
@@ -337,6 +341,7 @@ class FileDrop:
             await self._committer.complete(unfinished)
         if not identity:
             return
+        await self._note_drift()
         self._parsed.clear()
         if self._projects is not None:
             self._projects.release()
@@ -346,6 +351,27 @@ class FileDrop:
         waiting = self._postponed or any(applied.held for applied in self._index.values())
         self._watching.retry_when_quiet(self._busy and bool(waiting))
         await self._report(complaints + refusals)
+
+    async def _note_drift(self) -> None:
+        """Record how objects differ from their files. A file that is not applied has to wait."""
+        self._drift.due &= self._index.keys()
+        for name in sorted(self._drift.due):
+            applied = self._index[name]
+            if not applied.hash or applied.hash != self._hash(name):
+                continue
+            self._drift.due.discard(name)
+            if self._projects is not None and self._projects.is_head(name):
+                found = await self._projects.rebuilt(name)
+            else:
+                found = await self._read(name, None)
+            if found.seen is None or found.seen.hash != applied.hash:
+                continue  # It is being saved, which ends the drift.
+            lines = await self._drift.lines(applied, found.manifests, self._elsewhere)
+            if lines != applied.drift:
+                self._index[name] = evolve(applied, drift=lines)
+                if not await self._committer.complete([self._index[name]]):
+                    self._drift.due.add(name)
+                    self._watching.retry_in(RETRY_MAX_S)
 
     def _awaits_a_deletion(self, action: Apply | Delete) -> bool:
         """Return whether a renamed object may need the old one's port, address or data.

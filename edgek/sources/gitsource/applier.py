@@ -27,27 +27,23 @@ from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.cache.cache import Cache
-from edgek.cluster.store import preview
 from edgek.cluster.store.api import Apply, Delete, Store, Write
 from edgek.config import Config
 from edgek.controllers.admission import gate
-from edgek.controllers.admission.batch import Batch
-from edgek.controllers.admission.request import field_errors
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import controller_of
-from edgek.errors import Conflict, EdgekError, Invalid
+from edgek.errors import Conflict, Invalid
+from edgek.sources.difference import FIXED, difference
 from edgek.sources.filedrop import core, records
 from edgek.sources.filedrop.commits import Committer
 from edgek.sources.filedrop.reading import shown
 from edgek.sources.gitsource import marks
 from edgek.sources.process import file_of
-from edgek.status.settledness import fields
 from edgek.util.classes import evolve, field, frozen
 from edgek.util.tasks.timeslice import TimeSlice
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
-_FIXED = "differs in a field that cannot be changed"
 Changes = dict[str, list[str]]  # a phrase for each object, by the reason of their Event
 
 
@@ -214,7 +210,7 @@ class Applier:
         old = self._store.get(manifest.key) if marks.is_replaceable(manifest.obj) else None
         if old is None or old["metadata"].get("finalizers"):  # A deletion would not remove it.
             return ""
-        is_needed = manifest.key in due or await self.drift(manifest) == _FIXED
+        is_needed = manifest.key in due or await self.drift(manifest) == FIXED
         return old["metadata"]["uid"] if is_needed else ""
 
     def _awaited(
@@ -250,17 +246,7 @@ class Applier:
         old = self._store.get(manifest.key)
         if old is None or old["metadata"].get("deletionTimestamp"):
             return "" if _expires(manifest) else "was deleted"
-        try:
-            batch = Batch(self._store, self._config, self._cache, from_file=True)
-            doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)
-        except EdgekError as error:
-            is_fixed = any(each.code == "Immutable" for each in field_errors(error))
-            return _FIXED if is_fixed else "has a change that an apply cannot undo"
-        new = preview.applied(old, doc)
-        paths = [path for path, _, _ in fields.changed(old, new)]
-        if not paths and new["metadata"].get("annotations") != old["metadata"].get("annotations"):
-            paths = ["metadata.annotations"]  # `changed` passes over those of edgek.
-        return f"differs in {', '.join(paths[:3])}" if paths else ""
+        return await difference(manifest, old, self._store, self._config, self._cache)
 
     def _record(self, key: ObjectKey, applied: core.Applied, commit: Commit) -> Write:
         doc = records.document("", applied)

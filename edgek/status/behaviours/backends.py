@@ -22,6 +22,7 @@ from edgek.api.kinds.service import HEADLESS, ip_families
 from edgek.api.machinery.times import from_wire
 from edgek.api.meta import LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import changing
 from edgek.api.remedies.steps import Command, Step, edgek
 from edgek.api.selectors import selector_text
 from edgek.cluster.cache.snapshot import Snapshot
@@ -54,7 +55,8 @@ def patch_command(key: ObjectKey, patch: object) -> Command:
     """Return the command that applies a merge patch, or a JSON patch if it is a list."""
     text = json.dumps(patch, separators=(",", ":"))
     type_ = ("--type", "json") if isinstance(patch, list) else ()
-    return edgek("patch", f"{key.kind.lower()}/{key.name}", "-n", key.namespace, *type_, "-p", text)
+    target = f"{key.kind.lower()}/{key.name}"
+    return changing(key, edgek("patch", target, "-n", key.namespace, *type_, "-p", text))
 
 
 # --- the route -------------------------------------------------------------------------------

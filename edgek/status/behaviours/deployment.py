@@ -8,7 +8,7 @@ from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod
-from edgek.api.remedies.advice import command
+from edgek.api.remedies.advice import changing, command
 from edgek.api.remedies.steps import Step
 from edgek.api.stored import running_images
 from edgek.cluster.cache.snapshot import Snapshot
@@ -77,7 +77,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Verdict:
             back = "go back to the last template"
             if any(volume.persistent_volume_claim for volume in d.template().spec.volumes):
                 back += ", which then runs on the data as the newer one has left it"
-            undo = Step(f"{back}:", command("rollout undo", d.key))
+            undo = Step(f"{back}:", changing(d.key, command("rollout undo", d.key)))
             if late := owners.told(d, snapshot, " has not become ready in time"):
                 undo = Step("read", wording.compose_command("logs", d, snapshot))
             steps, told = (found[1].steps, found[1].told) if found else ((), None)

@@ -16,6 +16,7 @@ from edgek.cluster.store.api import Document
 from edgek.controllers import settled
 from edgek.controllers.partition import home
 from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Verdict
+from edgek.projects import origins
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
@@ -70,7 +71,8 @@ def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:
     spec, status = source.spec, source.status
     if spec.suspend:
         resume = command("patch", source.key, "-p", '{"spec": {"suspend": false}}')
-        yield f"it is suspended; to resume: {resume}"
+        step = origins.at_source(Step("", resume), snapshot)
+        yield f"it is suspended; to resume: {step.text(is_remedy=True)}"
     yield f"node {home.home_of(source, snapshot)} looks at {spec.url} every {spec.interval}"
     if status.commit:
         yield f"commit {status.commit} is applied; objects: {status.objects}"

@@ -57,6 +57,7 @@ from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
 from edgek.host.mounts import volatile
 from edgek.network.encryption import report_of
 from edgek.status.behaviours.base import Behaviour
+from edgek.status.explain import dropped_files
 from edgek.status.explain.hosts import shortages
 from edgek.status.explain.why import ago
 from edgek.status.printers.describe import Reader, created
@@ -209,6 +210,7 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Verdict | None:
 
 def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     name, full = node.key.name, get_condition(node.status.conditions, DISKS_HAVE_ROOM)
+    yield from dropped_files.warnings(name, snapshot)
     for condition in node.status.conditions:
         if full is not None and condition.facts.get(PATH) == full.facts.get(PATH):
             continue  # The verdict names that disk.

@@ -22,6 +22,7 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.api.stored import digests
 from edgek.api.stored.offers import known as known_offers
 from edgek.api.stored.restarts import is_concerned
@@ -31,6 +32,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import findings
 from edgek.controllers.policies import is_rebalanced
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Summary, Verdict, judge
+from edgek.projects import origins
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summarising
@@ -179,6 +181,8 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         verdict = unprotected.settled(obj, snapshot, verdict)
     if verdict.state != SETTLED and snapshot.presence.away:
         verdict = _with_absences(obj, verdict, snapshot, now, (*path, obj.key))
+    if verdict.steps or verdict.warnings:
+        verdict = origins.with_steps_at_source(verdict, snapshot)
     if verdict.state != UNSETTLED or not verdict.causes:
         return verdict
     path, waits = (*path, obj.key), False
@@ -198,7 +202,8 @@ def _unhonoured(obj: Object) -> list[Caution]:
     if obj.metadata.controller_ref() is not None or obj.KIND == "Gateway":
         return []
     edit = command("edit", obj.key)
-    return [Caution(error.message, f"{error.hint}: {edit}") for error in unhonoured.of(obj)]
+    steps = ((error.message, Step(f"{error.hint}:", edit)) for error in unhonoured.of(obj))
+    return [Caution(text, step.text(is_remedy=True), steps=step) for text, step in steps]
 
 
 def _with_absences(

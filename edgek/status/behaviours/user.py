@@ -8,6 +8,7 @@ from attrs import evolve
 
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
+from edgek.api.remedies.advice import changing
 from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -31,7 +32,7 @@ def _settled(user: User, snapshot: Snapshot, now: float) -> Verdict:
     if left_s > NOTICE_S:
         return evolve(verdict, changes_in_s=left_s - NOTICE_S)
     later = json.dumps({"spec": {"expires": times.epoch_to_wire(ends + YEAR)}})
-    extend = edgek("patch", "user", name, "--type", "merge", "-p", later)
+    extend = changing(user.key, edgek("patch", "user", name, "--type", "merge", "-p", later))
     revoke = edgek("user", "revoke", name)
     remedy = f"extend it with `{extend}`, or run: {revoke}"
     steps = Step("extend it with", extend), Step("run:", revoke)

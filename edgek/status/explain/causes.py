@@ -231,7 +231,8 @@ class _Graph:
                 source = it.cause or warned
                 key = self._written.get(source, source)
                 # The remedy tells two of a kind apart, such as the certificates of one Ingress.
-                about = parsed_texts.remedy_in_id(it.remedy) if source == key else ""
+                remedy = it.released_remedy or it.remedy
+                about = parsed_texts.remedy_in_id(remedy) if source == key else ""
                 topic = f"{WARNING} {key} {parsed_texts.reason_in_id(it.text)} {about}"
                 cause = Cause(
                     key,

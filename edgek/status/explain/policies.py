@@ -72,7 +72,9 @@ def of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Caution]:
         is_used = selector == LabelSelector() or any(matches(selector, t) for t in templates)
         if not (is_used or is_generated):
             text = f"it selects no {kind or 'workload or pod'}, so it has no effect"
-            yield Caution(text, f"correct its targets: {edit}")
+            yield Caution(
+                text, f"correct its targets: {edit}", steps=Step("correct its targets:", edit)
+            )
         return
     for wire, name in SETTINGS.items():
         own = getattr(spec, name)

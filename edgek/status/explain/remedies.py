@@ -20,7 +20,7 @@ from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStateWaiting, ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
-from edgek.api.remedies.advice import UP, command, login, namespace_words
+from edgek.api.remedies.advice import UP, changing, command, login, namespace_words
 from edgek.api.remedies.steps import Command, Step, Steps, edgek, sudo_edgek
 from edgek.api.stored import digests
 from edgek.api.stored.failovers import REPLACEMENT_PREFIX, WITHOUT_COPY
@@ -123,12 +123,13 @@ def change(what: str, pod: Pod, snapshot: Snapshot) -> Step:
     if ref is not None and ref.kind == "CronJob":  # The Job keeps the template that it has.
         edit = command("edit", ObjectKey(ref.kind, pod.key.namespace, ref.name))
         return Step(f"{what}:", edit, ", then delete its running Job")
+    delete = changing((top or pod).key, command("delete", (top or pod).key))
     if job := _job_by_hand(pod, snapshot):
         from edgek.controllers.jobs import retries  # An agent without Jobs does not need it.
 
-        return Step(f"{what}:", command("delete", job.key), f", then {retries.made_again(job)}")
+        return Step(f"{what}:", delete, f", then {retries.made_again(job)}")
     if top is None or top.KIND == "Job":  # Their specs are immutable.
-        return Step(f"{what}:", command("delete", (top or pod).key), ", then apply it again")
+        return Step(f"{what}:", delete, ", then apply it again")
     return wording.edit(what, top)
 
 
@@ -282,12 +283,7 @@ def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str
     otherwise = edit("change what it asks for")
     match state.fact("cause"):
         case "MissingObject":
-            where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
-            create = Step(f"create the {kind} {name}{where}")
-            if kind == "secret" and name[:1].isalnum():
-                make = edgek("create", "secret", "generic", name, "--from-literal", "KEY=VALUE")
-                create = Step(f"{create.sentence}, as with", make.plus("-n", namespace))
-            return create, edit("correct the name")
+            return create_missing(kind, name, namespace), edit("correct the name")
         case "MissingKey" if kind in ("ConfigMap", "Secret"):
             source = command("edit", ObjectKey(kind, namespace, name))
             return Step(f"add the key {state.fact('key')}:", source)
@@ -304,6 +300,15 @@ def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str
             how = edgek("help", "devices")
             return Step("generate the spec as", how, " shows", host=host), otherwise
     return Step("provide what it lacks", host=host), otherwise
+
+
+def create_missing(kind: str, name: str, namespace: str) -> Step:
+    where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
+    create = Step(f"create the {kind} {name}{where}")
+    if kind == "secret" and name[:1].isalnum():
+        make = edgek("create", "secret", "generic", name, "--from-literal", "KEY=VALUE")
+        create = Step(f"{create.sentence}, as with", make.plus("-n", namespace))
+    return create
 
 
 def _of_image(pod: Pod, image: str, state: ContainerStateWaiting, snapshot: Snapshot) -> Steps:

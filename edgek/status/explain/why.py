@@ -23,6 +23,7 @@ from edgek.controllers.lifecycle.gc import FOREGROUND, blocking, gone_owners, ow
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.controllers.lifecycle.namespace import REMAINING
 from edgek.controllers.settled import named
+from edgek.status.explain import dropped_files
 
 PODS_SHOWN_MAX = 20  # further pods are only counted
 
@@ -32,7 +33,11 @@ Explain = Callable[[Any, Snapshot, float], Iterator[str]]
 def lines(obj: Object, snapshot: Snapshot, now: float, of_kind: Explain | None) -> tuple[str, ...]:
     """Return the explanation, with the most important line first."""
     own = of_kind(obj, snapshot, now) if of_kind is not None else ()
-    origin = (*_owners(obj, snapshot), *_commits(obj, snapshot))
+    origin = (
+        *_owners(obj, snapshot),
+        *_commits(obj, snapshot),
+        *dropped_files.lines(obj, snapshot),
+    )
     return (*_deletion(obj, snapshot, now), *own, *origin)
 
 

@@ -48,6 +48,11 @@ def is_by_person(record: ObjectRecord, register: str, stamp: WriteStamp) -> bool
     )
 
 
+def client_edits(record: ObjectRecord) -> list[WriteStamp]:
+    """Return the last edit of each client."""
+    return [it.stamp for name, it in record.registers.items() if name.startswith(_BY + CLIENT)]
+
+
 def _is_stated(register: str) -> bool:
     """Return whether people state its value. edgek and kubectl add annotations to their writes."""
     head, _, name = register.partition("/")

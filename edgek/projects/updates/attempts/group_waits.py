@@ -25,7 +25,7 @@ from edgek.controllers.policies import rollback_of
 from edgek.controllers.settled import Explanation
 from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
-from edgek.projects import wording
+from edgek.projects import origins, wording
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points, sole_host
 from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
@@ -256,7 +256,7 @@ def _image_wait(part: AttemptMember, error: str, snapshot: Snapshot) -> Wait:
     told = Explanation(
         failed, "The earlier version stays, and edgek keeps trying.", (said,), service
     )
-    correct = wording.edit("correct the image", part.workload)
+    correct = origins.at_source(wording.edit("correct the image", part.workload), snapshot)
     return Wait(f"{fetching}: {error}", (correct, wait), told)
 
 
@@ -268,9 +268,15 @@ def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for part in attempt.parts:
         edit = command("edit", part.workload.key)
         if part.changes and probation.pods_to_update(part.workload) < part.workload.desired():
-            yield Wait(f"{part.title(snapshot)} has a partition", Step("remove it with", edit))
+            yield Wait(
+                f"{part.title(snapshot)} has a partition",
+                origins.at_source(Step("remove it with", edit), snapshot),
+            )
         if part.changes and probation.uses_on_delete(part.workload):
-            yield Wait(f"{part.title(snapshot)} has the strategy OnDelete", Step("run", edit))
+            yield Wait(
+                f"{part.title(snapshot)} has the strategy OnDelete",
+                origins.at_source(Step("run", edit), snapshot),
+            )
         if _data_mode(attempt, part, snapshot) is None and probation.has_claims(part.workload):
             remedy = "set its policy's rollback.data to Restore or Keep"
             yield Wait(f"{part.title(snapshot)} has a claim", remedy)
