@@ -18,6 +18,7 @@ from edgek.api.core import ConfigMap
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.defaults import TOKEN_LIFETIME_S
+from edgek.api.podspec.references import ROOT_CA
 from edgek.api.volume import (
     ConfigMapProjection,
     DownwardAPIProjection,
@@ -38,7 +39,6 @@ from edgek.util.tasks import clock_jump
 log = logging.getLogger(__name__)
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
-ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
 _NAMESPACE = DownwardAPIVolumeFile(
     path="namespace", field_ref=ObjectFieldSelector(field_path="metadata.namespace")
 )

@@ -9,6 +9,8 @@ from edgek.api.container import Container
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.volume import Volume
 
+ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
+
 
 class Reference(NamedTuple):
     kind: str

@@ -22,6 +22,7 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, jud
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.job import JOB, after_failure, describe_settings
 from edgek.status.behaviours.owned_pods import because_of, refused
+from edgek.status.explain import missing_objects
 from edgek.status.explain.hosts import absences
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import age, human
@@ -58,6 +59,8 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Verdict:
     for job in controller.running(cron, snapshot):
         if (verdict := judge(job, snapshot, now, JOB.settled)).state == UNSETTLED:
             return because_of(job.key, verdict, snapshot)
+    if not cron.spec.suspend and (lack := missing_objects.verdict(cron, snapshot, now)):
+        return lack
     since_s = seconds_since(cron.status.last_schedule_time or cron.metadata.creation_timestamp, now)
     if waiting is not None:
         return evolve(waiting, since_s=since_s)

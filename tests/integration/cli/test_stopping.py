@@ -60,7 +60,8 @@ async def test_a_project_gets_back_what_it_had(edgek, folder):
 
 async def test_stop_names_what_goes_on_running(edgek):
     await edgek("apply", "-f", str(edgek.file))
-    await edgek("create", "cronjob", "dump", "--image", "dump", "--schedule", "0 3 * * *")
+    said = await edgek("create", "cronjob", "dump", "--image", "dump", "--schedule", "0 3 * * *")
+    assert "Its schedule is in UTC" in said
     said = await edgek("stop", "--all")
     assert "cronjob.batch/dump does not stop with its project" in said
     await edgek(*shlex.split(said.partition("run: edgek ")[2]))

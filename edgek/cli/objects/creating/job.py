@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from datetime import datetime
 from typing import Any
 
 import click
@@ -12,6 +14,7 @@ from edgek.api.indexset import FAILED_INDEXES_MAX, INDEXES_MAX
 from edgek.cli import options
 from edgek.cli.objects.creating import job_options
 from edgek.cli.objects.creating.making import creation_options, make, new_object
+from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -162,6 +165,21 @@ def cronjob(
     if time_zone is not None:
         spec["timeZone"] = time_zone
     make([new_object("CronJob", name, spec=spec)], **how)
+    if not how["form"]:
+        output.write(f"{describe_schedule(schedule, time_zone, time.time())}\n")
+
+
+def describe_schedule(line: str, zone: str | None, now: float) -> str:
+    """Say in which zone a valid schedule runs, and when next in the reader's local time."""
+    from edgek.api import schedule
+
+    where = f"Its schedule is in {zone or 'UTC (--time-zone sets another zone)'}."
+    try:
+        due = schedule.parse(line, schedule.time_zone(zone)).next(now)
+    except ValueError:  # The agent knows the zone, and this machine does not.
+        return where
+    local = datetime.fromtimestamp(due).astimezone()
+    return f"{where} The next run is at {local:%Y-%m-%d %H:%M %Z}, your local time."
 
 
 def _job_spec(name: str, image: str, argv: tuple[str, ...], restart: str) -> Doc:

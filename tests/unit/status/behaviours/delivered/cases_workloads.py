@@ -201,6 +201,7 @@ CRASHES = "A container keeps crashing, runs out of memory, or has failed for goo
 LACKS = "A ConfigMap, Secret, key, host path, ServiceAccount or RuntimeClass is missing."
 NO_NODE = "No node can take it, or its node is unreachable."
 CRON = json.dumps(jobkit.cron_doc("0 * * * *", "web", {"backoffLimit": 0}))
+CRON_WITH_SECRET = CRON.replace('"image":', '"envFrom": [{"secretRef": {"name": "db"}}], "image":')
 NEXT_RUN = steps(applied(wait_s=3600), applied())
 RUN_FAILS = "Its last run has failed, or the current one is Unsettled."
 CASES = (
@@ -313,5 +314,10 @@ CASES = (
         kind="CronJob", field="`schedule`", when=RUN_FAILS, healthy=steps(applied(CRON), NEXT_RUN),
         broken=waits("ErrImagePull"), mended=runs,
         words="ErrImagePull", remedy="edgek edit cronjob/web",
+    ),
+    Case(
+        kind="CronJob", field="`jobTemplate`", when="A claim, Secret or ConfigMap is missing.",
+        healthy=applied(CRON), broken=applied(CRON_WITH_SECRET, wait_s=60), mended=applied(CRON),
+        words='secret "db" not found', remedy="create the secret db in the namespace default",
     ),
 )  # fmt: skip
