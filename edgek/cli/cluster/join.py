@@ -92,10 +92,10 @@ def join(
     deadline = Deadline(timeout_s)
     now = _wait(client, admission, live, deadline)
     live.clear()
-    output.write(
-        f"joined cluster {admission['cluster']} as {admission['node']}: "
-        f"{counted(now['members'], 'member')}\n"
-    )
+    state = counted(now["members"], "member")
+    if now.get("copying"):
+        state = "it is still copying the cluster's objects"
+    output.write(f"joined cluster {admission['cluster']} as {admission['node']}: {state}\n")
     if admission["imported"]:
         output.write(f"{counted(admission['imported'], 'object')} imported from this host\n")
     if dropped:

@@ -57,7 +57,8 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
             asked_s = request.query.integer("seconds") or JOINED_S_MAX
             with trio.move_on_after(min(asked_s, JOINED_S_MAX)):
                 await cluster.joined()
-            return Reply.json(cluster.describe())
+                await context.cache.wait_joined()  # Until then, some Members may be missing.
+            return Reply.json({**cluster.describe(), "copying": context.cache.is_joining()})
         case "GET", "membership", ():
             off = sorted(port_reports.switched_off(context.cache.snapshot))
             asked_s = max(0, min(request.query.integer("probe") or 0, PROBE_S_MAX))

@@ -30,6 +30,7 @@ from edgek.controllers.findings import top_workload
 from edgek.controllers.partition import home
 from edgek.controllers.scheduler.priority import SCHEDULED
 from edgek.controllers.settled import (
+    NAMED_MAX,
     SETTLED,
     SETTLING,
     UNSETTLED,
@@ -474,12 +475,21 @@ def _reclaim(volume: PersistentVolume) -> str:
 def _class_settled(it: StorageClass, snapshot: Snapshot, now: float) -> Verdict:
     """A class may be meant for a few hosts, so one that can use it is enough."""
     verdict = at_rest(it, snapshot, now)
-    reports = [storage_on(node, it.metadata.name) for node in snapshot.list(Node)]
-    found = [report.problem for report in reports if report is not None]
-    if not found or not all(found):
+    reports = {node.key.name: storage_on(node, it.metadata.name) for node in snapshot.list(Node)}
+    found = {name: report for name, report in reports.items() if report is not None}
+    if not found or not all(report.problem for report in found.values()):
         return verdict
-    remedy = f"prepare its directory on a host, or run: {command('delete', it.key)}"
-    return evolve(verdict, warnings=(Caution(f"no node can make its volumes: {found[0]}", remedy),))
+    shown = list(found.items())[:NAMED_MAX]
+    problems = "; ".join(f"on host {name}, {report.problem}" for name, report in shown)
+    more = "; and more" if len(found) > len(shown) else ""
+    steps = [Step(f"prepare the directory {report.path}", host=name) for name, report in shown]
+    warning = Caution(
+        f"no node can make its volumes: {problems}{more}",
+        remedy_of(steps),
+        steps=steps,
+        released_remedy=f"prepare its directory on a host, or run: {command('delete', it.key)}",
+    )
+    return evolve(verdict, warnings=(warning,))
 
 
 CLAIM = Behaviour(

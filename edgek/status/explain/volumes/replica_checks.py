@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import os
-import shlex
 from collections.abc import Iterator
 
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.remedies.advice import command
-from edgek.api.remedies.steps import Expanded, Step, Steps, edgek, remedy_of
+from edgek.api.remedies.steps import FileName, Step, Steps, edgek, remedy_of, shell_word
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replica_checks, replicas
 from edgek.controllers.settled import UNSETTLED, Explanation, Verdict, seconds_since
@@ -35,9 +33,8 @@ def findings(
     project, claim, node = replica.key.namespace, replica.spec.claim_name, check.node
     for file in check.differing:
         inside = claim if volume.only() else f"{claim}/{file.name()}"
-        name = _shell_word(wording.place_name(project, inside, snapshot))
-        path = f"{claim}:{file.name()}"
-        path = path if _shell_word(path) == shlex.quote(path) else Expanded(_shell_word(path))
+        name = shell_word(wording.place_name(project, inside, snapshot))
+        path = FileName(f"{claim}:{file.name()}")
         take = edgek("project", "restore", project, f"replica-{node}", "--file", path)
         anew = command("annotate", replica.key, f"{replica_checks.request_for(file)}=true")
         yield (
@@ -102,15 +99,3 @@ def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[st
         yield f"it cannot be checked now: {obstacle}"
     for text, steps in list(findings(replica, snapshot))[1:]:
         yield f"{text}; {remedy_of(steps)}"
-
-
-def _shell_word(name: str) -> str:
-    """Quote a file's name such that it is safe in a shell, on a terminal and between backticks."""
-    if name.isprintable() and set(name).isdisjoint("`'\\"):
-        return shlex.quote(name)
-    plain = (c if c.isalnum() or c in " ./:-_" else _escaped(c) for c in name)
-    return f"$'{''.join(plain)}'"
-
-
-def _escaped(character: str) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in os.fsencode(character))

@@ -126,6 +126,26 @@ async def follow(agent, nursery):
     nursery.start_soon(relink)
 
 
+async def test_a_join_is_complete_only_once_all_members_have_been_copied(agents):
+    first, second = agents
+    await first.host.knows(second.host)
+    cache = first.world.cache
+    client = Client(await trio.open_unix_socket(str(first.world.config.socket)))
+    cache.set_behind(Behind.JOINING)
+    assert (await client.ask("GET", f"{BASE}/cluster/joined?seconds=1")).json()["copying"]
+
+    async def copy_the_rest():
+        await trio.sleep(0.2)
+        await first.host.knows(make_host(first.state_dir.parent / "3", "n3"))
+        cache.set_behind(None)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(copy_the_rest)
+        answer = (await client.ask("GET", f"{BASE}/cluster/joined?seconds=20")).json()
+    await client.stream.aclose()
+    assert (answer["members"], answer["copying"]) == (3, False)
+
+
 async def test_a_second_host_joins_by_one_line(agents):
     first, second = agents
     said = await first("init")

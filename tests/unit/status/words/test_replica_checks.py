@@ -6,6 +6,7 @@ import re
 import subprocess
 from urllib.parse import quote
 
+import orjson
 import pytest
 from attrs import evolve
 
@@ -75,6 +76,18 @@ def test_a_files_name_stays_text_and_a_shell_gets_it_as_it_is(name):
     assert words == os.fsencode(expected)
     (choice,) = message["choices"]
     assert re.search(r"`edgek annotate volumereplica/rows edgek.dev/copy-anew-\w+=true`", choice)
+
+
+@pytest.mark.parametrize("name", ["Ann's.jpg", "it's `id`\\", "\x1b[2J\n\udcff\u202e"])
+def test_a_program_that_runs_a_steps_words_passes_the_name_as_it_is(name, tmp_path):
+    (tmp_path / "edgek").write_text('#!/bin/sh\nprintf "%s\\0" "$@"\n')
+    (tmp_path / "edgek").chmod(0o755)
+    argv = json.loads(orjson.dumps(told(site(name)).message["steps"][0]["command"]))
+
+    path = {"PATH": f"{tmp_path}:{os.defpath}"}
+    words = subprocess.run(argv, env=path, capture_output=True, check=True).stdout
+
+    assert words.split(b"\0")[-2] == os.fsencode(f"rows:{name}")
 
 
 def test_a_notification_names_the_file_and_the_step():

@@ -284,6 +284,7 @@ CASES = (
         when="No host can make volumes in its directory.", healthy=applied(class_yaml()),
         broken=lambda c: report(c, "n2", storage=[storage("ssd", problem="it is read-only")]),
         mended=lambda c: report(c, "n3", storage=[storage("ssd")]), words="it is read-only",
+        remedy="on host n2, prepare the directory /data/ssd",
     ),
     Case(
         kind="VolumeReplica", field="`staleAfter`", when="Its passes fail, or its copy is too old.",
