@@ -18,10 +18,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-import orjson
-
 from edgek.errors import NotFound
 from edgek.host.runtime.model import LogPosition
+from edgek.pods.logs.ended_record import Record, decode
 from edgek.pods.logs.origin import FOLDER
 from edgek.pods.logs.reader import LogFile
 from edgek.util import atomic
@@ -30,37 +29,12 @@ RUN_BYTES_MAX = 256 << 10
 RECORD = "record.json"
 
 
-class Record(NamedTuple):
-    namespace: str
-    namespace_uid: str
-    name: str
-    uid: str
-    workload: str
-    job_uid: str  # of its Job if the pod succeeded at its first attempt, or else ""
-    containers: list[str]  # those with a log, the default one first
-    size: int  # of the logs, in bytes
-    removed_at: float  # wall time, which only chooses among several hosts' pods of one name
-    running_s: float  # the `Keeper`'s clock at that time
-
-    def encode(self) -> bytes:
-        return orjson.dumps(self._asdict())
-
-
 class Run(NamedTuple):
     """Where the output of one run is."""
 
     log: Path
     start: LogPosition = (0, 0)
     end: LogPosition | None = None
-
-
-def decode(data: bytes) -> Record | None:
-    """Return the record, or None if the data is none."""
-    try:
-        fields = orjson.loads(data)
-        return Record(*(fields[name] for name in Record._fields))
-    except ValueError, KeyError, TypeError:
-        return None
 
 
 def log_of(state_dir: Path, record: Record, container: str, *, previous: bool) -> Path:

@@ -23,7 +23,8 @@ from edgek.host.mounts.prepare import pod_dir
 from edgek.host.runtime.model import Phase
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.logs import ended, reader, retention
-from edgek.pods.logs.ended import Record, Run
+from edgek.pods.logs.ended import Run
+from edgek.pods.logs.ended_record import Record
 from edgek.pods.logs.origin import FOLDER, Origin
 from edgek.pods.state import PodState
 from edgek.util import atomic

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from edgek.pods.logs.ended import Record
+from edgek.pods.logs.ended_record import Record
 
 PODS_MAX = 3  # of one workload
 KEEP_S = 7 * 24 * 3600.0

@@ -15,6 +15,7 @@ import trio
 from edgek.api.core import Namespace, Node
 from edgek.errors import BadRequest, EdgekError, NotFound
 from edgek.pods.logs import ended
+from edgek.pods.logs.ended_record import Record, decode
 from edgek.pods.logs.reader import LogOptions, read_log
 from edgek.server import statuses
 from edgek.server.context import Context
@@ -30,7 +31,7 @@ NAMED_MAX = 5
 
 class _Kept(NamedTuple):
     node: str
-    record: ended.Record
+    record: Record
 
 
 def answer(context: Context, route: ApiRoute, request: Request, options: LogOptions) -> Stream:
@@ -69,7 +70,7 @@ def answer(context: Context, route: ApiRoute, request: Request, options: LogOpti
     return Stream(produce, TEXT, paged=True, head=head)
 
 
-def _container(record: ended.Record, query: Query) -> str:
+def _container(record: Record, query: Query) -> str:
     wanted = query.get("container") or record.containers[0]
     if wanted not in record.containers:
         raise NotFound(
@@ -99,7 +100,7 @@ async def _find(context: Context, route: ApiRoute, request: Request) -> _Kept:
         call = Call("GET", request.path, Query((("kept", "record"), ("limitBytes", "1"))))
         with suppress(EdgekError):
             with suppress(NotFound):
-                record = ended.decode(await forward.fetch(context, call, node, RECORD_BYTES_MAX))
+                record = decode(await forward.fetch(context, call, node, RECORD_BYTES_MAX))
                 if record is not None and record.namespace_uid == uid:
                     found.append(_Kept(node, record))
             silent.discard(node)
