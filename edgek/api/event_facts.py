@@ -1,8 +1,8 @@
 """The reasons of the Events that tell what changed what runs, and their facts.
 
 A fact is an annotation of the Event, and its value is text. Programs decide by the reason and the
-facts, never by the message. A fact that is not known is absent. No fact and no message holds what
-a container printed, or the value of a Secret or a variable.
+facts, never by the message. A fact that is not known is absent. None of these Events quotes a
+container's log, or the value of a Secret or a variable.
 
 The Event's object is in the first column. Facts in brackets are optional.
 

@@ -22,6 +22,7 @@ EMPTIED = "most of its data was removed between"  # followed by "TIME and TIME"
 FOLDER_MISSING = "is missing, although pods have used it"
 NO_FILES = "has no files"
 NO_LOGIN = "a client without a pull Secret"
+LOG_ENDS = "; the log ends: "
 HOST_STARTED = "this host was started anew: its containers do not run yet"
 
 
@@ -133,9 +134,14 @@ _FAULTS = {
 }
 
 
+def without_log(fault: str) -> str:
+    """Return the `fault` of an update's record for an Event, which must not quote a log."""
+    return fault.partition(LOG_ENDS)[0]
+
+
 def facts_of_fault(fault: str) -> tuple[dict[str, str], tuple[str, ...]]:
     """Return the facts in the `fault` of an update's record, and the lines of its log."""
-    text, _, log = fault.partition("; the log ends: ")
+    text, _, log = fault.partition(LOG_ENDS)
     lines = tuple(log.split(" | ")) if log else ()
     facts = {"cause": "", "service": _capture(r"^service (\S+) failed: ", text)}
     text = re.sub(r"^(service \S+ failed: )?(on node \S+, )?", "", text)

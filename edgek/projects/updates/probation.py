@@ -28,6 +28,7 @@ from edgek.api.kinds.controllerrevision import REVISION_HASH, ControllerRevision
 from edgek.api.kinds.statefulset import ON_DELETE, StatefulSet
 from edgek.api.kinds.workloadpolicy import KEEP, RESTORE, PolicyRollback
 from edgek.api.machinery import times
+from edgek.api.parsed_texts import without_log
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
 from edgek.api.stored import decisions
@@ -324,7 +325,9 @@ def record(workload: Workload, update: Update, me: str, *, tell: bool = False) -
     if not tell:
         return Result(writes)
     type_, message = EVENTS[update.state]
-    return Result(writes, (Notice(workload, type_, update.state, message + update.fault),))
+    return Result(
+        writes, (Notice(workload, type_, update.state, message + without_log(update.fault)),)
+    )
 
 
 def revisions(

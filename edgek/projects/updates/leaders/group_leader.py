@@ -30,6 +30,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.parsed_texts import without_log
 from edgek.api.stored import update_record
 from edgek.api.stored.group_record import (
     FAILED,
@@ -457,7 +458,10 @@ class Leader:
             self.attempt = evolve(attempt, parts=[evolve(p, good=p.new) for p in attempt.parts])
         type_, text = probation.EVENTS[phase]
         subjects = subjects if phase == PASSED else subjects[:1]
-        notices = (Notice(p.workload, type_, phase, text + self._fault_of(p)) for p in subjects)
+        notices = (
+            Notice(p.workload, type_, phase, text + without_log(self._fault_of(p)))
+            for p in subjects
+        )
         surplus = retention.surplus(attempt.namespace, self.snapshot)
         writes = (*self._enter(phase).writes, *map(delete, surplus))
         return Result(writes, notices=tuple(notices))

@@ -18,6 +18,7 @@ from attrs import evolve
 from edgek.api import schedule
 from edgek.api.kinds.workloadpolicy import APPLY, CHECK_SCHEDULE, PolicyImages
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.parsed_texts import without_log
 from edgek.api.stored import digests, offers
 from edgek.api.stored.offers import TAKEN, UNDONE, UPDATED, Offer
 from edgek.api.stored.update_record import PASSED, ROLLED_BACK, update_of
@@ -189,7 +190,7 @@ def _record_outcome(
             ):
                 changes[image] = evolve(offer, state=state, since=update.since)
                 ended[state].append((image, changes[image]))
-                faults.add(update.fault)
+                faults.add(without_log(update.fault))
         writes += followed_tags.record(workload, changes, node)
     notices = []
     updated = followed_tags.describe(ended[UPDATED])

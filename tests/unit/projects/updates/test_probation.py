@@ -72,7 +72,8 @@ def test_a_crash_is_rolled_back_once_and_the_spec_is_kept(kind, spec):
     (event,) = (message for reason, message in bench.events() if reason == "RolledBack")
     for text in (cause.reason, event):
         assert "container c exited soon after a restart" in text
-        assert text.endswith("the log ends: starting | FATAL:  [2Jno such column")
+    assert cause.reason.endswith("the log ends: starting | FATAL:  [2Jno such column")
+    assert "FATAL" not in event
     assert cause.remedy.startswith("apply a corrected template")
     assert f"edgek rollout retry {kind.lower()}/web" in cause.remedy
     assert "runs the last good template" in bench.why(bench.web)
