@@ -17,8 +17,8 @@ from edgek.cluster.journal.records import Entry, Kept, Loss
 
 OWNER_BYTES_MAX = 128 << 10
 NAMESPACE_BYTES_MAX = 512 << 10
-NAMESPACES_BYTES_MAX = 1536 << 10  # of all together
-HOSTS_BYTES_MAX = 512 << 10
+NAMESPACES_BYTES_MAX = 1 << 20  # of all together
+HOSTS_BYTES_MAX = 256 << 10
 RUN_GAP_MS = 900_000  # A crash loop repeats within five minutes.
 LOSSES_MAX = 256  # Beyond it, the losses of a namespace are merged, and then all of a host.
 SIZE_STEP = 1024  # Of parts that differ by less, the one with the oldest event loses first.

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 PROTOCOL = "edgek-events/1"  # ALPN
 LEVEL = 8  # An older member is sent nothing, and is not asked.
-MESSAGE_BYTES_MAX = 16 << 20  # A full journal has 3 MB, and as much again if its disk is full.
+MESSAGE_BYTES_MAX = 16 << 20  # A full journal has 2 MB, and as much again if its disk is full.
 UNSENT_MAX = 1000  # While no host takes them, the oldest are only in this host's journal.
 SEND_S = 3.0
 RETRY_FIRST_S, RETRY_MAX_S = 1.0, 60.0

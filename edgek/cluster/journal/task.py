@@ -27,7 +27,8 @@ from edgek.errors import PeerUnavailable
 
 log = logging.getLogger(__name__)
 
-FILE_BYTES_MAX = 3 << 20  # A compaction leaves at most two thirds of it (`bounds.py`).
+# A compaction leaves two thirds of it (`bounds.py`). It bounds the time of an answer too.
+FILE_BYTES_MAX = 2 << 20
 BURST_S = 3600  # How far writes may run ahead of one in each BUSY_WRITE_EVERY_S.
 COMPACT_EVERY_MS = 7 * 86_400_000  # It removes what has expired, with the next write.
 

@@ -163,12 +163,37 @@ def test_a_full_disk_keeps_events_in_memory_until_there_is_room(run):
     run(story, "a")
 
 
+def test_memory_stays_bounded_while_the_disk_is_full(run):
+    async def story(site):
+        (a,) = site
+        a.disk.is_full = True
+        for n in range(2500):
+            a.record(f"{n:900}")
+        await trio.sleep(61)
+        assert 0 < len(await a.messages()) < bounds.OWNER_BYTES_MAX / 900
+        assert await a.gaps() == [("a", "TRIMMED")]
+
+    run(story, "a")
+
+
+def test_a_damaged_line_is_a_gap(run):
+    async def story(site):
+        (a,) = site
+        a.record("first")
+        a.record("second")
+        await trio.sleep(1)
+        a.disk.path.write_bytes(a.disk.path.read_bytes().replace(b"first", b"fxrst"))
+        assert (await a.messages(), await a.gaps()) == (["second"], [("a", "DAMAGED")])
+
+    run(story, "a")
+
+
 def test_a_pod_that_crashes_all_day_costs_each_host_at_most_20_mb(run):
     async def story(site):
         a, _ = site
         for namespace in "pqr":  # The journal is full, so the day includes a compaction.
             site.create_namespace(namespace)
-            for n in range(750):
+            for n in range(500):
                 a.record(f"{n:900}", namespace=namespace, owner=str(n % 8))
         await trio.sleep(120)
         before = {host: host.disk.written for host in site}
