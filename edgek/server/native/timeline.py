@@ -6,6 +6,7 @@ Besides `sinceSeconds` or `sinceTime`, the query may have `limit` for the number
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
 
@@ -61,12 +62,7 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     state, reason = await _state(context, subject, at)
     if state == DELETED and not told.knows_subject and not any(gap.host for gap in past.gaps):
         raise _unknown(subject)
-    with trio.move_on_after(QUOTE_WAIT_S):
-        async with trio.open_nursery() as nursery:
-            for entry, run in told.runs[:QUOTES_MAX]:
-                if run.host not in at.view.presence.away:
-                    nursery.start_soon(_quote, context, request, entry, run)
-    last_run = told.runs[0][1] if told.runs else None
+    last_run = await _quote_last_runs(context, request, told.runs[:QUOTES_MAX])
     answer = Timeline(
         subject=story.subject_of(subject),
         since=times.epoch_to_wire(since),
@@ -129,8 +125,28 @@ def _unknown(subject: ObjectKey) -> NotFound:
     return error
 
 
-async def _quote(context: Context, request: Request, entry: Entry, run: Run) -> None:
-    """Add the last line of the run's log, if that can still be read."""
+async def _quote_last_runs(
+    context: Context, request: Request, runs: Sequence[tuple[Entry, Run]]
+) -> Run | None:
+    """Return the first of the runs whose log is not known to be gone."""
+    gone = set[Run]()
+
+    async def quote(entry: Entry, run: Run) -> None:
+        with suppress(EdgekError):  # Its host may answer later.
+            try:
+                entry["quote"] = await _last_line(context, request, run)
+            except NotFound, BadRequest:
+                gone.add(run)
+
+    with trio.move_on_after(QUOTE_WAIT_S):
+        async with trio.open_nursery() as nursery:
+            for entry, run in runs:
+                if run.host not in context.cache.presence.away:
+                    nursery.start_soon(quote, entry, run)
+    return next((run for _, run in runs if run not in gone), None)
+
+
+async def _last_line(context: Context, request: Request, run: Run) -> str:
     route = ApiRoute("log", KINDS.by_name["Pod"], run.pod.namespace, run.pod.name, "log")
     wanted = {
         "container": run.container,
@@ -147,8 +163,7 @@ async def _quote(context: Context, request: Request, entry: Entry, run: Run) -> 
     async def take(chunk: bytes) -> None:
         line.extend(chunk[: QUOTE_BYTES_MAX - len(line)])
 
-    with suppress(EdgekError):
-        answer = await pods.log(context, route, asking)
-        if isinstance(answer, Stream):
-            await answer.produce(take)
-            entry["quote"] = abridged(line.decode(errors="replace").strip(), QUOTE_CHARS_MAX)
+    answer = await pods.log(context, route, asking)
+    assert isinstance(answer, Stream), "only a WebSocket gets another answer"
+    await answer.produce(take)
+    return abridged(line.decode(errors="replace").strip(), QUOTE_CHARS_MAX)

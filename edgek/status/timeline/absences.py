@@ -60,7 +60,11 @@ class Absences:
         if known := self._gone.get(line.host):
             if not _is_cut_off(it):
                 known.last = it
-            if it.facts.get(facts.CAUSE) == facts.SHUT_DOWN and facts.UNSEEN not in it.facts:
+            is_told = it.facts.get(facts.CAUSE) == facts.SHUT_DOWN
+            was_vague = known.text == sentences.of(known.first, with_namespace=False) and (
+                facts.UNSEEN in known.first.facts
+            )
+            if facts.UNSEEN not in it.facts and (is_told or was_vague):
                 known.text = line.text
             return None
         self._back.pop(line.host, None)

@@ -10,10 +10,11 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.journal.occurrence import Occurrence
-from edgek.cluster.replication.hlc import ZERO, Stamp
 from edgek.status.timeline import scope, sentences
 from edgek.util.classes import frozen
 from edgek.util.tasks.sliced import Sliced
+
+type Starts = Mapping[str, Sequence[Occurrence]]  # the last two of each pod, by its UID
 
 
 @frozen
@@ -31,24 +32,22 @@ class Run:
         return ["edgek", "logs", *where, self.pod.name, *container, *previous]
 
 
-def last_starts(occurrences: Sequence[Occurrence]) -> Sliced[dict[str, Stamp]]:
-    """Return when a container of each pod last started, by the pod's UID."""
-    starts: dict[str, Stamp] = {}
+def starts_by_pod(occurrences: Sequence[Occurrence]) -> Sliced[Starts]:
+    starts: dict[str, list[Occurrence]] = {}
     for it in occurrences:
         if it.reason == "Started":
-            starts[it.about.uid] = max(it.last_stamp, starts.get(it.about.uid, ZERO))
+            starts[it.about.uid] = [*starts.get(it.about.uid, ())[-1:], it]
         yield
     return starts
 
 
-def of(ended: Occurrence, snapshot: Snapshot, starts: Mapping[str, Stamp]) -> Run | None:
+def of(ended: Occurrence, snapshot: Snapshot, starts: Starts) -> Run | None:
     """Return None if `edgek logs` would show another run."""
     key, container = scope.key_of(ended.about), ended.facts.get(facts.CONTAINER, "")
     pod, first = snapshot.find(key), sentences.number(ended, facts.RUN)
     if pod is None:
-        if starts.get(ended.about.uid, ZERO) > ended.last_stamp:
-            return None  # Only the log of its last run outlives a pod.
-        later = 0
+        after = (it for it in starts.get(ended.about.uid, ()) if it.last_stamp > ended.last_stamp)
+        later = sum(it.count if it.stamp > ended.last_stamp else 1 for it in after)
     elif isinstance(pod, Pod) and pod.metadata.uid == ended.about.uid and first is not None:
         counts = (c.restart_count for c in pod_state.container_statuses(pod) if c.name == container)
         later = next(counts, 0) - (first + ended.count - 1)

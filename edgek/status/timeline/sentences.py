@@ -122,10 +122,9 @@ def _change(it: Occurrence, name: str) -> str:
 def _of_host(it: Occurrence) -> str:
     user = it.facts.get(facts.USER)
     match it.reason:
-        case facts.HOST_GONE if it.facts.get(facts.UNSEEN) == facts.TRUE:
-            return "The host was away, since this time or earlier"
         case facts.HOST_GONE:
-            return _GONE.get(it.facts.get(facts.CAUSE, ""), "The host went silent")
+            gone = _GONE.get(it.facts.get(facts.CAUSE, ""), "The host went silent")
+            return f"{gone}, perhaps earlier" if facts.UNSEEN in it.facts else gone
         case facts.HOST_BACK:
             return "The host is back"
         case facts.BOOTED:

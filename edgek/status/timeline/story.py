@@ -51,7 +51,7 @@ def telling(question: Question, past: Past, snapshot: Snapshot) -> Sliced[Story]
         lines = [line for line in lines if _is_warning(line.first)]
     lines, left_out = yield from folding.fitting(lines, question.limit)
     entries, failed = [], []
-    starts = yield from runs.last_starts(chosen.occurrences)
+    starts = yield from runs.starts_by_pod(chosen.occurrences)
     for line in lines:
         entries.append(entry := _entry(line))
         run = runs.of(line.last, snapshot, starts) if folding.is_failure(line.last) else None
@@ -123,16 +123,20 @@ def _is_warning(it: Occurrence) -> bool:
 
 
 def _entry(line: Line) -> Entry:
-    others = counted(line.others, "more object")
+    text, count = line.text, line.count
+    if line.others:
+        text += f" and {counted(line.others, 'more object')}"
+    if count > 1 and facts.TO_HOST in line.first.facts:  # Each move is another pod's.
+        text, count = f"{text}. {counted(count - 1, 'more pod')} moved too", 1
     return Entry(
         time=times.epoch_to_wire(line.first.at),
         end=times.epoch_to_wire(line.last.last_at) if line.count > 1 else "",
-        count=line.count,
+        count=count,
         host=line.host,
         subject=subject_of(scope.key_of(line.first.owner)),
         reason=line.first.reason,
         warning=_is_warning(line.first),
-        text=f"{line.text} and {others}" if line.others else line.text,
+        text=text,
         quote="",
     )
 

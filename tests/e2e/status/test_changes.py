@@ -82,4 +82,7 @@ def test_each_change_leaves_its_event(three: Trio) -> None:
     print(second.edgek("why", "deploy/hello", "--since", "1h"))
     print(crash := second.edgek("why", "pod/crashes", "--since", "1h"))
     assert "It does not exist now" in crash
+    assert "printed-42" in second.edgek(
+        *crash.partition("Next: edgek")[2].partition("#")[0].split()
+    )
     assert "Started container" in first.edgek("events", "--for", "deploy/hello")

@@ -43,8 +43,7 @@ async def test_why_tells_the_night_of_a_deleted_workload_in_local_time(tmp_path)
             "08:30  cellar  root changed the image of collector to collector:4.",
             "Missing: the events of roof: no answer in time (from 08:00).",
             "It does not exist now.",
-            "Next: edgek logs -n shop collector-1 -c collector   # the run that ended at 03:06",
-        ]
+        ]  # No host keeps the log, so there is no next step.
         edgek.environment["TZ"] = "WEST3:03"
         first = (await edgek(*WHY)).splitlines()[:4]
         assert [line[:15] for line in first[::3]] == ["Thu 07 Jan 2027", "Fri 08 Jan 2027"]
@@ -75,8 +74,6 @@ async def test_a_reader_gets_only_what_the_roles_allow(tmp_path):
     night.gaps.append(Gap(host="vault", cause=GapCause.AWAY))
     night.gaps.append(Gap(host="attic", cause=GapCause.TRIMMED, namespace="bank", owner=teller))
     async with site(night, tmp_path) as (it, _):
-        rules = [rule("list", "events"), rule("get", "namespaces")]
-        await it.put(doc("Role", "r", rules=rules), binding("lee", "r", of="Role"))
 
         def ask(user, part=""):
             return it.ask(user, "GET", f"{PATH}{part}?sinceSeconds=43200")
@@ -89,8 +86,6 @@ async def test_a_reader_gets_only_what_the_roles_allow(tmp_path):
                 assert word not in json.dumps(told)
             assert facts.HOST_GONE in (entry["reason"] for entry in told["entries"])
             assert "your role does not cover" in told["missing"][-1]["text"]
-            assert told["next"]["command"][:2] == ["edgek", "logs"]
-        assert (await ask("lee", "/namespaces/-/shop")).json()["next"] is None
         assert (await ask("nobody")).json()["entries"] == []
         for part in ("/namespaces/-/bank", "/deployments/bank/teller", "/nodes/-/attic"):
             assert (await ask("vera", part)).status == 403
@@ -107,7 +102,7 @@ class Logs:
 
 async def test_the_last_line_is_quoted_to_who_may_read_logs(tmp_path):
     night, logs = Night(), Logs()
-    async with site(night, tmp_path, pod_io=logs) as (it, _):
+    async with site(night, tmp_path, pod_io=logs) as (it, edgek):
         await it.put(pod("solo", nodeName="n1"))
         rules = [rule("list", "events"), rule("get", "pods")]
         await it.put(doc("Role", "r", rules=rules), binding("lee", "r", of="Role"))
@@ -117,7 +112,11 @@ async def test_the_last_line_is_quoted_to_who_may_read_logs(tmp_path):
         for user, quote in (("lee", ""), ("vera", "No space left on device")):
             told = await it.ask(user, "GET", f"{PATH}/pods/shop/solo?sinceSeconds=43200")
             assert [entry["quote"] for entry in told.json()["entries"]] == [quote]
+            assert bool(told.json()["next"]) == bool(quote)
         assert logs.asked == [("c", False, 1)]
+        first, *_, last = (await edgek("why", "solo", "-n", "shop", "--since", "12h")).splitlines()
+        assert first.endswith('exited with code 28: "No space left on device"')
+        assert last == "Next: edgek logs -n shop solo -c c   # the run that ended at 03:00"
 
 
 async def test_events_of_a_workload_include_those_of_its_present_and_former_pods(tmp_path):

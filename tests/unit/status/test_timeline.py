@@ -103,6 +103,19 @@ def test_the_last_host_tells_of_the_others():
     ]
 
 
+def test_a_host_that_saw_the_going_has_the_last_word():
+    night = Night()
+    night.of_host("01:00", "roof", facts.HOST_GONE, "attic", unseen=facts.TRUE)
+    assert said(night) == [("roof", "The host went silent, perhaps earlier", 1)]
+    night.of_host("01:00", "roof", facts.HOST_GONE, "cellar")
+    for name in ("a", "b", "c"):
+        night.of_pod("01:01", "attic", facts.MOVED, name, from_host="roof", to_host="attic")
+    assert said(night) == [
+        ("roof", "The host went silent", 1),
+        ("roof", "shop/collector moved from roof to attic. 2 more pods moved too", 1),
+    ]
+
+
 def test_the_order_is_the_journals_and_a_clock_that_went_back_is_said():
     night = Night()
     night.exit("05:00", "attic", 1)
@@ -167,8 +180,10 @@ def test_the_story_of_an_object_has_no_hosts_while_it_is_deleted():
 def test_no_log_is_offered_that_shows_a_later_run():
     night = Night()
     night.exit("01:00", "attic")
-    assert [run.pod.name for _, run in tell(night).runs] == ["collector-1"]
+    assert [run.command()[-1] for _, run in tell(night).runs] == ["collector"]
     night.of_pod("01:01", "attic", "Started")
+    assert [run.command()[-1] for _, run in tell(night).runs] == ["--previous"]
+    night.of_pod("02:00", "attic", "Started")
     assert tell(night).runs == []
 
 
