@@ -160,7 +160,10 @@ def _of_ended_pod(
     try:
         record = client.get(f"{pod.kind.path(namespace, pod.name, 'log')}?kept=record")
     except Failure as unkept:
-        failure.hint = "; ".join(filter(None, (failure.hint, unkept.hint)))
+        from edgek.cli.plain.names import LIST_THEM
+
+        if failure.hint in ("", LIST_THEM):  # Any other hint says what the name stands for.
+            failure.hint = "; ".join(filter(None, (unkept.hint, failure.hint)))
         raise failure from None
     return [(pod.name, name) for name in (record["containers"] if all_containers else [container])]
 
