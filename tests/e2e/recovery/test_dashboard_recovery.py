@@ -177,7 +177,7 @@ def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
     press(dialog, "Close")
     in_web(two[0], "echo second >/data/page")
 
-    press(page.get_by_role("listitem").filter(has_text="by hand"), "Restore")
+    press(region(page, "Restore points").locator("li", has_text="by hand"), "Restore")
     expect(dialog).to_contain_text(f"{MARKUP}: everything written since then is rewound")
     look(page, "restore-plan")
     assert in_web(two[0], "cat /data/page") == "second"
@@ -296,7 +296,7 @@ def test_an_editor_restores_a_volume_also_while_the_project_is_down(two, phone, 
 
     two[0].edgek("delete", "-n", "notes", "deployment/web")
     expect(page.locator(".object-head .badge")).to_have_text(["Down"])
-    press(page.get_by_role("listitem").filter(has_text="by hand"), "Restore")
+    press(region(page, "Restore points").locator("li", has_text="by hand"), "Restore")
     press(dialog, "Restore")
     expect(dialog).to_contain_text("are restored")
     press(dialog, "Close")

@@ -9,20 +9,23 @@ import pytest
 import trio
 from playwright.sync_api import expect
 
+from edgek.api import event_facts as facts
 from edgek.api.apps import Deployment
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.api.stored import digests
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.journal.occurrence import Gap, GapCause, Subject
 from edgek.controllers.runtime.writes import edit
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.registry import Registries
-from tests.e2e.harness.dashboard import look, region
+from tests.e2e.harness.dashboard import MARKUP, PHONE, look, region
 from tests.integration.server.dashboard.harness import open_tab, press, serving_agent
 from tests.support.benches import controllerkit
 from tests.support.browser import CHROMIUM
 from tests.support.objects import storagekit as kit
 from tests.support.objects.verdicts import container
+from tests.support.occurrences import at, bad_night
 from tests.support.pods.registry import Registry
 from tests.support.server.rolekit import NATIVE, binding, doc, path, workload
 from tests.support.server.serverkit import FakePodIO
@@ -114,7 +117,22 @@ def registry():
 
 
 @pytest.fixture(scope="module")
-def agent(registry, tmp_path_factory):
+def night():
+    made = bad_night()
+    made.change("08:40", user=f"{MARKUP}\u202e", fields="env")
+    made.exit("08:50", "cellar", 3, Subject("Job", "shop", "fit", "j1"), name="fit-1")
+    made.of_host("08:55", "n3", facts.DISK_FULL)
+    made.gaps.append(Gap(host="roof", cause=GapCause.NO_ANSWER, since=at("08:00")))
+    made.asked_since = []
+    return made
+
+
+@pytest.fixture(scope="module")
+def agent(registry, night, tmp_path_factory):
+    async def past(namespace, since):
+        night.asked_since.append(site.now - since)
+        return await night.gather(namespace, 0)
+
     def checker():
         return Checker(made.world.cache, made.world.store, "n1", Registries(folder), time.time)
 
@@ -125,7 +143,7 @@ def agent(registry, tmp_path_factory):
         site = kit.three_nodes()
         build(site)
     options = {"store": site.store, "now": lambda: site.now, "pod_io": NamedLogs(), "tags": checker}
-    with serving_agent(**options) as made:
+    with serving_agent(past=past, **options) as made:
         made.put(binding("ed", "edit", "ported"))
         yield made
 
@@ -302,3 +320,55 @@ def test_a_viewer_cannot_take_the_update_that_a_registry_offers(page, visit, age
     press(page.get_by_role("dialog"), "Update")
     expect(page.get_by_role("dialog")).to_be_hidden()
     assert digests.of(agent.run(stored)) == {image: registry.digest("web:1")}
+
+
+def test_a_workloads_timeline_is_in_local_time_and_says_what_is_missing(page, visit, agent, night):
+    agent.put(workload("Deployment", "collector"))
+    visit("object/deployments/shop/collector")
+    timeline = region(page, "Timeline")
+    entries = timeline.get_by_role("listitem")
+    # Tokyo is nine hours ahead of UTC.
+    expected = (
+        "11:58:00.*attic.*[Dd]isk",
+        "12:00:00.*attic.*exited with code 28, and again 4 times until .*12:06:00",
+        "12:40:00.*attic",
+        "12:41:00.*moved from attic to cellar",
+        "16:12:00.*attic",
+        "17:30:00.*cellar.*root changed the image",
+        f"17:40:00.*{re.escape(MARKUP)}",
+    )
+    expect(entries).to_have_text(list(map(re.compile, expected)))
+    assert "\u202e" not in timeline.text_content()
+    expect(timeline).to_contain_text(re.compile("Missing from .*17:00:00: .*roof"))
+    expect(timeline.locator("code")).to_have_text("edgek logs -n shop collector-1 -c collector")
+    look(page, "timeline")
+
+    assert night.asked_since[-1] == 86_400
+    with page.expect_response(re.compile("/timeline/.*=604800")):
+        timeline.get_by_label("Period").select_option(label="The last week")
+    assert night.asked_since[-1] == 7 * 86_400
+    size = page.viewport_size
+    page.set_viewport_size(PHONE)
+    expect(entries).to_have_count(len(expected))
+    look(page, "timeline-phone")
+    page.set_viewport_size(size)
+
+    night.change("08:58", image="collector:5")
+    agent.put(workload("Deployment", "collector", container={"image": "collector:5"}))
+    expect(entries.last).to_contain_text("to collector:5")
+
+
+def test_a_project_a_job_and_a_host_have_their_own_timelines(page, visit, agent):
+    agent.put(workload("Job", "fit"))
+    timeline = region(page, "Timeline")
+    for route, own, other in (
+        ("object/jobs/shop/fit", "exited with code 3", "collector"),
+        ("object/nodes/-/n3", "17:55:00", "exited"),
+        ("projects/shop", "exited with code 28", "n3"),
+    ):
+        visit(route)
+        expect(timeline).to_contain_text(own)
+        expect(timeline).not_to_contain_text(other)
+    visit("projects/shop", "vera")
+    expect(timeline).to_contain_text(re.compile("code 28.*Missing: .* your role does not cover"))
+    expect(timeline).not_to_contain_text("11:58:00")

@@ -1,4 +1,4 @@
-// The sections of an object's page: why, the tree, the timeline and a Secret's values.
+// The sections of an object's page: why, the tree, the transitions and a Secret's values.
 import { Clock, Empty, ObjectLink, harmless, html, readable } from "../lib.js";
 import { Advice, Prose, Remedy, toneOf, withCode } from "../verdicts.js";
 
@@ -39,7 +39,7 @@ export function Tree({ branches, more, object }) {
   </ul>`;
 }
 
-export function Timeline({ entries }) {
+export function Transitions({ entries }) {
   if (!entries.length) return html`<${Empty}>No transitions are known.<//>`;
   return html`<ol class="timeline">${entries.map(({ at, text, warning }) => html`<li>
     <${Clock} time=${at} /><span class="mark ${warning ? "warn" : "muted"}" /><span>${readable(text)}</span></li>`)}</ol>`;

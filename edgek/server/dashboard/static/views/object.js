@@ -7,7 +7,8 @@ import { JobProgress } from "./job-progress.js";
 import { Fields } from "./object-fields.js";
 import { useInspection } from "./object-live.js";
 import { Logs } from "./object-logs.js";
-import { SecretValues, Timeline, Tree, Why } from "./object-parts.js";
+import { SecretValues, Transitions, Tree, Why } from "./object-parts.js";
+import { Timeline } from "./timeline.js";
 
 export default function ObjectView({ plural, namespace = "-", name = "", query }) {
   const [reveal, setReveal] = useState(false);
@@ -23,6 +24,7 @@ export default function ObjectView({ plural, namespace = "-", name = "", query }
   const tabs = { summary: "Summary", ...((kind === "Pod" || podTemplate(object)) && { logs: "Logs" }), yaml: "YAML" };
   const tab = Object.hasOwn(tabs, query.get("tab")) ? query.get("tab") : "summary";
   const node = kind === "Pod" && object.spec.nodeName;
+  const hasStory = kind === "Node" || kind === "Namespace" || Boolean(podTemplate(object));
   return html`<div class="object">
     <p class="muted object-kind">${kind}${metadata.namespace && ` in ${metadata.namespace}`}
       ${node && html`, on <${ObjectLink} plural="nodes" name=${node} />`}</p>
@@ -47,8 +49,9 @@ export default function ObjectView({ plural, namespace = "-", name = "", query }
       ${kind === "Secret" && html`<${Section} title="Values"><${SecretValues} secret=${object} revealed=${reveal && revealed} /><//>`}
       <div class="object-columns">
         ${tree?.children.length > 0 && !gone && html`<${Section} title="Owners and children"><${Tree} branches=${[tree]} object=${object} /><//>`}
-        <${Section} title="Timeline"><${Timeline} entries=${timeline} /><//>
+        ${!hasStory && html`<${Section} title="Timeline"><${Transitions} entries=${timeline} /><//>`}
       </div>
+      ${hasStory && html`<${Timeline} plural=${plural} namespace=${namespace} name=${name} version=${found} />`}
       <${Section} title="Events"><${EventsOf} object=${object} /><//>`}
   </div>`;
 }

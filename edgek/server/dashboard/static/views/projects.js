@@ -10,6 +10,7 @@ import { useVerdicts } from "../verdicts.js";
 import { Command } from "./command.js";
 import { Notice, PROJECTS, ProjectActions, ProjectLogs, Todo, inState, podsOf, serviceOf, servicesOf } from "./project-actions.js";
 import { ProjectData, useDataLists } from "./project-data.js";
+import { Timeline } from "./timeline.js";
 import { Updates } from "./updates.js";
 
 const WORKLOADS = { "/apis/apps/v1": ["deployments", "statefulsets", "daemonsets", "replicasets"],
@@ -150,6 +151,7 @@ function Project({ project, dataLists }) {
   return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
     <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
     ${project.data ? html`<${ProjectData} project=${project} lists=${dataLists}>${services}<//>` : services}
+    <${Timeline} plural="namespaces" name=${project.name} version=${project.members} />
     ${project.data?.isAdministrator && (project.compose || project.state === "Down") && html`<${ComposeFiles} project=${project} />`}
     ${project.workloads.length > 0 && html`<${Updates} key=${project.name} namespace=${project.name} workloads=${project.workloads} />
       <${Section} title="Logs"><${ProjectLogs} project=${project} /><//>`}`;
