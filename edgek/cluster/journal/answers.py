@@ -48,9 +48,10 @@ def merge(
 
     found = [record for answer in answers.values() for record in answer]
     entries = bounds.distinct(it for it in found if isinstance(it, Entry) and is_current(it))
+    losses = _losses(answers, is_whole=set(silent.values()) <= {GapCause.OLDER_RELEASE})
     gaps = [
         *_of_silent(silent, [it for it in found if isinstance(it, Held)]),
-        *(_gap(it) for it in _losses(answers) if is_current(it) and it.cause in _CAUSES),
+        *(_gap(it) for it in losses if is_current(it) and it.cause in _CAUSES),
     ]
     if question.ago_ms > KEEP_MS:
         until = (question.since_ms + question.ago_ms - KEEP_MS) / 1000
@@ -67,8 +68,10 @@ def _of_silent(silent: Mapping[str, GapCause], held: Sequence[Held]) -> Iterator
             yield Gap(host=host, cause=cause)
 
 
-def _losses(answers: Mapping[str, Sequence[Record]]) -> Iterator[Loss]:
-    """Yield the losses that no other journal makes up for."""
+def _losses(answers: Mapping[str, Sequence[Record]], *, is_whole: bool) -> Iterator[Loss]:
+    """Yield the losses that no other journal makes up for.
+
+    `is_whole` says that every journal has answered. A copy may have gone to any of them."""
     by_keeper = {
         keeper: [it for it in answer if isinstance(it, Loss)]
         for keeper, answer in sorted(answers.items())
@@ -77,9 +80,8 @@ def _losses(answers: Mapping[str, Sequence[Record]]) -> Iterator[Loss]:
         for loss in losses:
             if loss.host != keeper and loss.host in answers:
                 continue  # Only the copy was trimmed.
-            if loss.copy_on not in answers or any(
-                _was_down_too(loss, other) for other in by_keeper[loss.copy_on]
-            ):
+            is_copied = is_whole and loss.copy_on in answers
+            if not is_copied or any(_was_down_too(loss, it) for it in by_keeper[loss.copy_on]):
                 yield loss
 
 
