@@ -311,7 +311,8 @@ async def test_a_deployment_taken_for_a_pod_is_told_as_the_command_that_was_mean
     out = await edgek(*said, code=1)
     assert out == f'edgek: pods "web" not found\n  there is a deployment web: edgek {meant}\n'
     await edgek("delete", "deploy", "web")
-    assert await edgek(*said, code=1) == 'edgek: pods "web" not found\n'
+    unkept = "  no host keeps the log of an earlier pod with that name\n" * (said[0] == "logs")
+    assert await edgek(*said, code=1) == f'edgek: pods "web" not found\n{unkept}'
 
 
 async def test_objects_from_a_few_words(edgek):
