@@ -120,7 +120,7 @@ def _as_container(client: Client, name: str) -> str:
             pod = f"-n {it.context.namespace} {it.container.pod_name}"
             return f"{name} is a container of the project {it.context.name}; its pod is `{pod}`"
         if names.projects(client, ""):
-            return names.LIST_THEM
+            return pods.LIST_THEM
     return ""
 
 

@@ -160,8 +160,6 @@ def _of_ended_pod(
     try:
         record = client.get(f"{pod.kind.path(namespace, pod.name, 'log')}?kept=record")
     except Failure as unkept:
-        from edgek.cli.plain.names import LIST_THEM
-
         if failure.hint in ("", LIST_THEM):  # Any other hint says what the name stands for.
             failure.hint = "; ".join(filter(None, (unkept.hint, failure.hint)))
         raise failure from None

@@ -11,10 +11,10 @@ from edgek.cli.compose.inspect import describing
 from edgek.cli.compose.services import ALIASES, Container, Service
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.pods import LIST_THEM
 from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE
 
-LIST_THEM = "`edgek ps -a` lists the containers"
 _ID = re.compile("[0-9a-f]{4,64}")
 
 

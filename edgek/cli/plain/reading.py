@@ -19,6 +19,7 @@ from edgek.cli import options
 from edgek.client import destination, kinds
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.pods import LIST_THEM
 
 _flag = partial(Option, is_flag=True)
 _GRAMMARS: dict[str, list[click.Parameter]] = {
@@ -71,7 +72,7 @@ def as_docker(ctx: click.Context, verb: str, args: Sequence[str]) -> click.Comma
         first = names.find(client, namespace, words[0])
         if first is None:
             if takes_kinds and not kinds.lookup(words[0]):
-                hint = f"{names.LIST_THEM}; a workload needs its kind, as in deploy/{words[-1]}"
+                hint = f"{LIST_THEM}; a workload needs its kind, as in deploy/{words[-1]}"
                 raise Failure(f"no such container or kind: {words[0]}", hint)
             return None
         found = [first, *(names.require(client, namespace, word) for word in words[1:])]
