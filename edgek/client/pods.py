@@ -11,6 +11,8 @@ from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.util.selector_text import selector_text
 
+LIST_THEM = "`edgek ps -a` lists the containers"
+
 
 def of(client: Client, namespace: str, owner: Target) -> list[Doc]:
     """All pods that an object's `spec.selector` selects. Raises Failure."""

@@ -15,6 +15,7 @@ from edgek.client import durations, kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
 from edgek.client.http import Answer, Client
+from edgek.client.pods import LIST_THEM
 from edgek.client.targets import Target
 
 FOLLOWED_MAX = 20  # streams at once; each is a connection of the agent's
