@@ -45,6 +45,10 @@ class Clock:
         self.last = max(hybrid, self._hlc.last, Stamp(self.last.wall_ms, self.last.counter + 1))
         return self.last
 
+    def observe(self, remote: Stamp, now: Reading) -> None:
+        """Order what comes later after another host's event, even if this wall clock is behind."""
+        self._hlc.observe(remote, *now)
+
     def latest_ms(self, now: Reading) -> int:
         self._booted_at_ms = max(self._booted_at_ms, now.wall_ms - now.uptime_ms)
         return max(self._booted_at_ms + now.uptime_ms, self.last.wall_ms)

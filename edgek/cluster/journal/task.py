@@ -138,6 +138,7 @@ class Journal:
                 answer: list[Record] = []
                 for record in records.decode(await link.receive(stream)).records:
                     if isinstance(record, Entry):
+                        self._clock.observe(Stamp(*record.last()), self._now())
                         kept_ms = self._running_ms() + min(0, record.kept_ms)
                         self._keep(record._replace(host=host, kept_ms=kept_ms))
                     elif isinstance(record, Question):

@@ -276,6 +276,20 @@ def test_events_last_two_weeks_whatever_the_clock_does(run, jump_s):
     run(story, "a")
 
 
+def test_a_host_whose_clock_is_behind_orders_its_events_after_the_copies_it_has(run):
+    async def story(site):
+        a, b = site
+        a.skew_s = -HOUR
+        for host, message in ((b, "disk full"), (a, "drain"), (b, "exit"), (a, "silence")):
+            await trio.sleep(10)
+            host.record(message)
+        await trio.sleep(10)
+        for host in site:
+            assert await host.messages() == ["disk full", "drain", "exit", "silence"]
+
+    run(story, "ab")
+
+
 @pytest.mark.parametrize("reboots", [False, True])
 def test_since_finds_what_happened_after_the_clock_went_back(run, reboots):
     async def story(site):
