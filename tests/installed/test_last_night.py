@@ -260,7 +260,7 @@ def test_an_editor_of_another_namespace_sees_none_of_it(morning: Morning) -> Non
     assert_told(timeline(server, f"{ben} why -n office deploy/own"), (facts.CHANGED, "ben"))
     for words in (f"status {SINCE}", f"status {SINCE} -o json", f"events -A {SINCE}"):
         done = server.attempt(f"edgek {ben} {words}")
-        assert "own" in done.stdout or "forbidden" in done.stderr.lower(), done
+        assert "ben created office/own" in done.stdout, done
         for private in ("collector", "sweep", LAST_WORDS, sample.SECOND_IMAGE):
             assert private not in done.stdout + done.stderr
     for words in (
