@@ -21,6 +21,7 @@ from edgek.client.http import Client
 from edgek.client.targets import Target
 
 DEFAULT = "kubectl.kubernetes.io/default-container"  # an annotation
+UNKNOWN_NAME = "unknownName"  # a Failure's fact: no other object or container has the name either
 _BEFORE_OTHER_NAMES = ("-c", "--container", "--target", "-n", "--namespace")
 
 
@@ -32,8 +33,11 @@ def target(client: Client, namespace: str, *args: str) -> Target:
     try:
         client.request("GET", pod.kind.path(namespace, pod.name))
     except Failure as failure:
-        if failure.reason == "NotFound":
-            failure.hint = failure.hint or _suggestion(client, namespace, pod.name)
+        if failure.reason == "NotFound" and not failure.hint:
+            failure.hint = _suggestion(client, namespace, pod.name)
+            if not failure.hint:
+                failure.facts[UNKNOWN_NAME] = pod.name
+                failure.hint = pods.LIST_THEM if _has_projects(client) else ""
         raise
     return pod
 
@@ -119,9 +123,15 @@ def _as_container(client: Client, name: str) -> str:
         if (it := names.find(client, "", name)) and (not it.service or it.service.containers):
             pod = f"-n {it.context.namespace} {it.container.pod_name}"
             return f"{name} is a container of the project {it.context.name}; its pod is `{pod}`"
-        if names.projects(client, ""):
-            return pods.LIST_THEM
     return ""
+
+
+def _has_projects(client: Client) -> bool:
+    from edgek.cli.plain import names
+
+    with suppress(Failure):
+        return bool(names.projects(client, ""))
+    return False
 
 
 def _retyped(name: str, instead: str) -> str:

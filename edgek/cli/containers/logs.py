@@ -15,7 +15,6 @@ from edgek.client import durations, kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
 from edgek.client.http import Answer, Client
-from edgek.client.pods import LIST_THEM
 from edgek.client.targets import Target
 
 FOLLOWED_MAX = 20  # streams at once; each is a connection of the agent's
@@ -161,7 +160,7 @@ def _of_ended_pod(
     try:
         record = client.get(f"{pod.kind.path(namespace, pod.name, 'log')}?kept=record")
     except Failure as unkept:
-        if failure.hint in ("", LIST_THEM):  # Any other hint says what the name stands for.
+        if not failure.hint or pod_arguments.UNKNOWN_NAME in failure.facts:
             failure.hint = "; ".join(filter(None, (unkept.hint, failure.hint)))
         raise failure from None
     return [(pod.name, name) for name in (record["containers"] if all_containers else [container])]
