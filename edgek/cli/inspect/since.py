@@ -61,11 +61,16 @@ def project(name: str) -> Target:
 
 def tell(client: Client, target: Target | None, namespace: str, query: Since, form: str) -> None:
     """Print the timeline of an object, or without one that of the site."""
+    import shutil
+
+    from edgek.cli import options
     from edgek.cli.output import formats, reports, timeline
     from edgek.client.routes import timeline as route
 
     answer = route.of(client, target, namespace, query)
     if form == "text":
-        formats.write("\n".join(timeline.lines(answer)) + "\n")
+        width = shutil.get_terminal_size().columns if options.on_terminal() else None
+        page = timeline.lines(answer, width=width, names_start="sinceTime" in query)
+        formats.write("\n".join(page) + "\n")
     else:
         reports.show(answer, form)

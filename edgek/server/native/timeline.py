@@ -13,6 +13,7 @@ from functools import cache
 import trio
 
 from edgek.api.answers.timeline import Entry, Timeline
+from edgek.api.kinds.namespace import Namespace
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
@@ -28,7 +29,7 @@ from edgek.server.routes import ApiRoute
 from edgek.server.streams import pods
 from edgek.status.behaviours.registry import judging, judging_all
 from edgek.status.printers.ages import seconds_of
-from edgek.status.timeline import story
+from edgek.status.timeline import closing, story
 from edgek.status.timeline.runs import Run
 from edgek.status.timeline.scope import SITE, Reader
 from edgek.util.classes import evolve
@@ -55,14 +56,15 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     past = await _past(context, namespace, since)
     await caught_up(context)
     at = moment(context)
-    asked = story.Question(
-        subject, _reader(context), min(limit, ENTRIES_MAX), query.flag("warnings")
-    )
+    reader = _reader(context)
+    asked = story.Question(subject, reader, min(limit, ENTRIES_MAX), query.flag("warnings"))
     told = await in_turns(story.telling(asked, past, at.view))
     state, reason = await _state(context, subject, at)
-    if state == DELETED and not told.knows_subject and not any(gap.host for gap in past.gaps):
-        raise _unknown(subject)
-    last_run = await _quote_last_runs(context, request, told.runs[:QUOTES_MAX])
+    if state == DELETED and not told.knows_subject:
+        raise _unknown(context, subject, at, is_whole=not any(gap.host for gap in past.gaps))
+    runs = await _quote_last_runs(context, request, told.runs[:QUOTES_MAX], at)
+    step = closing.next_step(subject, state, runs, at.view, reader)
+    step = step or await in_turns(closing.asking_behind(subject, at.now - since, at.view, reader))
     answer = Timeline(
         subject=story.subject_of(subject),
         since=times.epoch_to_wire(since),
@@ -72,7 +74,7 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
         missing=told.missing,
         state=state,
         reason="" if state == SETTLED else reason,
-        next=story.next_step(subject, state, last_run, at.view),
+        next=step,
     )
     return Reply.json(answer)
 
@@ -110,25 +112,38 @@ async def _state(context: Context, subject: ObjectKey, at: Moment) -> tuple[str,
             verdict = await in_turns(judging(obj, at.view, at.now))
             return verdict.state, verdict.reason
     whole = await in_turns(judging_all(at.view, at.now))
-    if subject != SITE:
-        inside = (it for it in whole.objects if it[0].namespace == subject.name)
-        whole = summarise(it for it in inside if context.may("get", it[0]))
-    elif context.rights is not None:
+    if context.rights is not None:
         whole = insight.visible(context, whole)
-    return whole.state, whole.reason
+    causes = list(whole.causes)
+    if subject != SITE:
+        causes = [
+            it for it in causes if subject.name in (key.namespace for key in (it.key, *it.affects))
+        ]
+        whole = summarise(it for it in whole.objects if it[0].namespace == subject.name)
+    return whole.state, closing.reason_of(whole.state, causes) or whole.reason
 
 
-def _unknown(subject: ObjectKey) -> NotFound:
+def _unknown(context: Context, subject: ObjectKey, at: Moment, *, is_whole: bool) -> NotFound:
     message = not_found(KINDS.by_name[subject.kind], subject.name).message
-    error = NotFound(message, hint="no event since then names it either; check the name and -n")
+    where = f" in the namespace {subject.namespace}" if subject.namespace else ""
+    hint = f"no event{where} since then names it either"
+    if not is_whole:
+        hint += ", though some hosts' events are missing"
+    namesakes = (subject._replace(namespace=it.key.name) for it in at.view.list(Namespace))
+    other = next((key for key in namesakes if at.view.find(key) and context.may("get", key)), None)
+    if other is not None:
+        hint += f"; there is one in {other.namespace}, so add -n {other.namespace}"
+    else:
+        hint += "; check the name and -n" if subject.namespace else "; check the name"
+    error = NotFound(message, hint=hint)
     error.facts = {"cause": "NoHistory"}
     return error
 
 
 async def _quote_last_runs(
-    context: Context, request: Request, runs: Sequence[tuple[Entry, Run]]
-) -> Run | None:
-    """Return the first of the runs whose log is not known to be gone."""
+    context: Context, request: Request, runs: Sequence[tuple[Entry, Run]], at: Moment
+) -> list[Run]:
+    """Return the runs whose logs are not known to be gone."""
     gone = set[Run]()
 
     async def quote(entry: Entry, run: Run) -> None:
@@ -141,9 +156,9 @@ async def _quote_last_runs(
     with trio.move_on_after(QUOTE_WAIT_S):
         async with trio.open_nursery() as nursery:
             for entry, run in runs:
-                if run.host not in context.cache.presence.away:
+                if not closing.is_out_of_reach(run.host, at.view):
                     nursery.start_soon(quote, entry, run)
-    return next((run for _, run in runs if run not in gone), None)
+    return [run for _, run in runs if run not in gone]
 
 
 async def _last_line(context: Context, request: Request, run: Run) -> str:

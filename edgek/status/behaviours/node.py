@@ -297,11 +297,13 @@ def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
 
 
 def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:
+    is_silent = any(it.type == "Ready" and it.status == "Unknown" for it in node.status.conditions)
     for condition in node.status.conditions:
         detail = ": ".join(w for w in (condition.reason, condition.message) if w)
         since = ago(condition.last_transition_time, now)
         line = f"{condition.type} is {condition.status}: {detail}{since}"
-        yield routine(line, when=is_healthy(condition))
+        is_implied = is_silent and condition.type != "Ready" and condition.status == "Unknown"
+        yield routine(line, when=is_implied or is_healthy(condition))
     pressure = disk_pressure.pressure_message(node, snapshot)
     if pressure is not None:
         yield pressure

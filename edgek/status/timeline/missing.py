@@ -7,14 +7,17 @@ from collections.abc import Iterable, Iterator
 from edgek.api.answers.timeline import Missing
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.api.workload import WORKLOADS
 from edgek.cluster.journal.occurrence import Gap, GapCause
 from edgek.status.timeline import scope, sentences
 from edgek.util.humanize import first_few
 
 NAMES_MAX = 4
+# The changes of these kinds and of workloads are recorded. "" is the site.
+_RECORDED = ("", "Node", "Namespace", "Pod", "CronJob", "ConfigMap", "Secret")
 _TEXTS = {
     GapCause.AWAY: "the events of {}: away, and no other host has a copy",
-    GapCause.COPY_ONLY: "any last events of {}: only another host's copy could be read",
+    GapCause.COPY_ONLY: "any last events of {}: off or out of reach, so a copy was read",
     GapCause.NO_ANSWER: "the events of {}: no answer in time",
     GapCause.OLDER_RELEASE: "the events of {}: an older release keeps no history",
     GapCause.TRIMMED: "some events of {}: there were more than are kept",
@@ -42,6 +45,9 @@ def parts(
             end="" if None in ends else times.epoch_to_wire(max(at or 0 for at in ends)),
             text=_TEXTS[cause].format(first_few(names[:NAMES_MAX], len(names))),
         )
+    if subject.kind not in _RECORDED and subject.kind not in WORKLOADS:
+        text = f"the changes of this {subject.kind}, which are not recorded"
+        yield Missing(host="", start="", end="", text=text)
     if hidden := _hidden(subject, reader):
         text = f"{hidden}, which your role does not cover"
         yield Missing(host="", start="", end="", text=text)

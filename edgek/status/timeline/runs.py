@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from edgek.api import event_facts as facts
 from edgek.api.kinds import pod_state
+from edgek.api.kinds.pod import ContainerStatus
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
@@ -22,7 +23,7 @@ class Run:
     pod: ObjectKey
     host: str
     container: str
-    is_previous: bool  # The container has started once more since.
+    is_previous: bool  # The container has started once more since, or waits to.
     ended_at: float
 
     def command(self) -> list[str]:
@@ -49,8 +50,14 @@ def of(ended: Occurrence, snapshot: Snapshot, starts: Starts) -> Run | None:
         after = (it for it in starts.get(ended.about.uid, ()) if it.last_stamp > ended.last_stamp)
         later = sum(it.count if it.stamp > ended.last_stamp else 1 for it in after)
     elif isinstance(pod, Pod) and pod.metadata.uid == ended.about.uid and first is not None:
-        counts = (c.restart_count for c in pod_state.container_statuses(pod) if c.name == container)
+        counts = (_newest_run(c) for c in pod_state.container_statuses(pod) if c.name == container)
         later = next(counts, 0) - (first + ended.count - 1)
     else:
         return None
     return Run(key, ended.host, container, later == 1, ended.last_at) if later <= 1 else None
+
+
+def _newest_run(status: ContainerStatus) -> int:
+    """A back-off counts as the next run: `--previous` shows the same log during it and after it."""
+    is_in_back_off = status.state.waiting is not None and pod_state.has_exited(status)
+    return status.restart_count + is_in_back_off

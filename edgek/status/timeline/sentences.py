@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from edgek.api import event_facts as facts
+from edgek.api.parsed_texts import split_hint
 from edgek.cluster.journal.occurrence import Occurrence, Subject
 from edgek.util.humanize import abridged
 
 MESSAGE_CHARS_MAX = 200
+CHAIN_CHARS_MAX = 100
 BATCH = ("Job", "CronJob")
 _KNOWN_BY_NAME = ("Deployment", "StatefulSet", "DaemonSet")
 _OF_HOST = {
@@ -69,7 +71,19 @@ def number(it: Occurrence, fact: str) -> int | None:
 
 
 def _message(it: Occurrence) -> str:
-    return abridged(it.message or it.reason, MESSAGE_CHARS_MAX).rstrip(". \n")
+    """A remedy is left out, since it may be outdated. `edgek why` has those that hold now."""
+    text, remedy = split_hint(it.message or it.reason)
+    if it.reason == "PullFailed" or (it.reason == "Failed" and remedy):
+        text = _ends_of_chain(text)
+    return abridged(text, MESSAGE_CHARS_MAX).rstrip(". \n")
+
+
+def _ends_of_chain(text: str) -> str:
+    """Shorten a pull's chain of errors. Its first part says what failed, and the last two why."""
+    parts = text.split(": ")
+    if len(text) <= CHAIN_CHARS_MAX or len(parts) <= 3:
+        return text
+    return ": ".join((parts[0], *parts[-2:]))
 
 
 def _of_pod(it: Occurrence, name: str) -> str:

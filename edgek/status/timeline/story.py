@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from edgek.api import event_facts as facts
-from edgek.api.answers.timeline import Entry, Missing, NextStep, Subject
+from edgek.api.answers.timeline import Entry, Missing, Subject
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.remedies.advice import command
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.journal.occurrence import Occurrence, Past
-from edgek.controllers.settled import UNSETTLED
 from edgek.status.timeline import folding, missing, runs, scope
 from edgek.status.timeline.line import Line
 from edgek.status.timeline.runs import Run
@@ -66,25 +64,6 @@ def telling(question: Question, past: Past, snapshot: Snapshot) -> Sliced[Story]
         [(entry, run) for _, entry, run in failed],
         bool(chosen.occurrences),
     )
-
-
-def next_step(
-    subject: ObjectKey, state: str, run: Run | None, snapshot: Snapshot
-) -> NextStep | None:
-    """A problem that lasts comes before a log, except where that log is likely to explain it."""
-    is_wide = subject == scope.SITE or subject.kind == "Node"
-    is_away = run is not None and run.host in snapshot.presence.away
-    if state == UNSETTLED and (is_wide or run is None or is_away):
-        words = ["edgek", "status"]
-        if subject.kind == "Namespace":
-            words = ["edgek", "why", subject.name]
-        elif subject != scope.SITE:
-            words = command("why", subject).argv()
-        return NextStep(command=words, text="what is wrong now, and what to do", time="")
-    if run is None:
-        return None
-    text = f"once {run.host} is back, the run that ended" if is_away else "the run that ended"
-    return NextStep(command=run.command(), text=text, time=times.epoch_to_wire(run.ended_at))
 
 
 def subject_of(key: ObjectKey) -> Subject:

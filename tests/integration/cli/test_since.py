@@ -11,6 +11,7 @@ from edgek.api import event_facts as facts
 from edgek.api.answers.timeline import PATH
 from edgek.api.meta import ObjectKey
 from edgek.cli.inspect import since
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.journal.occurrence import Gap, GapCause, Subject
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.server import routes
@@ -161,3 +162,87 @@ def test_since_takes_a_duration_or_a_time():
     for text in ("", "12", "-1h", "soon", "2999-01-01 00:00"):
         with pytest.raises(click.BadParameter, match="a duration such as 12h"):
             since.parse(text)
+
+
+async def crashed(it, night, status=None):
+    """The pod `solo` has crashed on n2 at 03:00."""
+    await it.put(doc("Node", "n2"), pod("solo", nodeName="n2"))
+    if status:
+        merge = {"content-type": "application/merge-patch+json"}
+        body = {"status": {"phase": "Running", "containerStatuses": [status]}}
+        done = await it.ask("", "PATCH", "/api/v1/namespaces/shop/pods/solo/status", body, **merge)
+        assert done.status == 200, done.body
+    uid = it.world.store.get(ObjectKey("Pod", "shop", "solo"))["metadata"]["uid"]
+    about = Subject("Pod", "shop", "solo", uid)
+    night.add("03:00", "n2", about, facts.EXITED, container="c", exit_code=28, run=0)
+
+
+async def test_no_log_is_offered_whose_host_is_away(tmp_path):
+    night = Night()
+    async with site(night, tmp_path, pod_io=Logs()) as (it, edgek):
+        await crashed(it, night)
+        night.exit("03:30", "n2")
+        it.world.cache.present(NodeLiveness(away={"n2": Away(at("04:00"))}))
+        for words in (WHY[:4], ("why", "pod/solo", "-n", "shop"), ("why", "node/n2"), ("status",)):
+            step = (await edgek(*words, "--since", "12h")).splitlines()[-1]
+            assert step.startswith("Next: ")
+            assert "logs" not in step
+        assert "Next: edgek why node/n2 " in await edgek(*WHY)
+        edgek.environment["TZ"] = "EAST-5:30"
+        assert "away since 09:30" in await edgek("why", "node/n2", "--since", "12h")
+
+
+async def test_why_says_once_that_the_conditions_of_a_silent_host_are_unknown(tmp_path):
+    kinds = ("Ready", "DiskPressure", "MemoryPressure")
+    status = {"conditions": [{"type": kind, "status": str(kind == "Ready")} for kind in kinds]}
+    merge = {"content-type": "application/merge-patch+json"}
+    async with site(Night(), tmp_path) as (it, edgek):
+        await it.put(doc("Node", "n2"))
+        await it.ask("", "PATCH", "/api/v1/nodes/n2/status", {"status": status}, **merge)
+        it.world.cache.present(NodeLiveness(away={"n2": Away(at("04:00"))}))
+        assert (await edgek("why", "node/n2")).count(" is Unknown") == 1
+        assert (await edgek("why", "node/n2", "-v")).count(" is Unknown") >= len(kinds)
+
+
+BACK_OFF = {"waiting": {"reason": "CrashLoopBackOff"}}
+
+
+@pytest.mark.parametrize(
+    ("state", "restarts", "is_offered"),
+    [(BACK_OFF, 0, True), ({"running": {}}, 1, True), (BACK_OFF, 1, False)],
+)
+async def test_the_step_shows_the_same_run_during_a_back_off_and_after_it(
+    tmp_path, state, restarts, is_offered
+):
+    night = Night()
+    status = {"name": "c", "image": "app:1", "imageID": "", "ready": False, "state": state}
+    status |= {"restartCount": restarts, "lastState": {"terminated": {"exitCode": 28}}}
+    async with site(night, tmp_path, pod_io=Logs()) as (it, edgek):
+        await crashed(it, night, status)
+        page = await edgek("why", "pod/solo", "-n", "shop", "--since", "12h")
+        assert ("Next: edgek logs" in page) == is_offered
+        assert ("solo -c c --previous" in page) == is_offered
+
+
+async def test_what_neither_exists_nor_has_a_past_is_not_found(tmp_path):
+    night = bad_night()
+    night.gaps.append(Gap(host="roof", cause=GapCause.COPY_ONLY, since=at("08:00")))
+    async with site(night, tmp_path) as (it, edgek):
+        await it.put(workload("Deployment", "collector"))
+        said = await edgek("why", "deploy/collector", "-n", "bank", "--since", "12h", code=1)
+        for part in ("not found", "in the namespace bank", "events are missing", "add -n shop"):
+            assert part in said
+        assert "roof: off or out of reach" in await edgek(*WHY)
+        await it.put(workload("Deployment", "teller", "bank"))
+        refused = await it.ask("vera", "GET", f"{PATH}/deployments/shop/teller?sinceSeconds=60")
+        assert (refused.status, b"bank" in refused.body) == (404, False)
+
+
+async def test_a_service_has_no_past_and_names_what_is_behind_it(tmp_path):
+    async with site(Night(), tmp_path) as (it, edgek):
+        spec = {"selector": {"app": "web"}, "ports": [{"port": 80}], "clusterIP": "None"}
+        behind = pod("web", meta={"labels": {"app": "web"}})
+        await it.put(doc("Service", "web", spec=spec), pod("other"), behind)
+        page = await edgek("why", "svc/web", "-n", "shop", "--since", "1h")
+        assert "Missing: the changes of this Service, which are not recorded." in page
+        assert "Next: edgek why pod/web --since 1h -n shop " in page
