@@ -25,7 +25,7 @@ HOUR, DAY = 3600, 86_400
 PAGE = 4096
 
 
-def play(story, folder, monkeypatch, names="abc", **site):
+def play(story, folder, monkeypatch, names="abc", clock=None, **site):
     """Run `story(site)`. Work for threads runs inline, so that the clock cannot overtake it."""
 
     async def inline(work, *args, limiter=None):
@@ -39,7 +39,7 @@ def play(story, folder, monkeypatch, names="abc", **site):
     monkeypatch.setattr(trio.to_thread, "run_sync", inline)
     monkeypatch.setattr("os.fdatasync", lambda _: None)
     monkeypatch.setattr("os.fsync", lambda _: None)
-    trio.run(main, clock=MockClock(autojump_threshold=0))
+    trio.run(main, clock=clock or MockClock(autojump_threshold=0))
 
 
 @asynccontextmanager

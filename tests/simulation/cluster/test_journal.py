@@ -80,7 +80,7 @@ def test_the_story_of_a_dead_host_comes_from_a_full_time_host_on_one_connection(
     run(story, "abcd", older="b", part_time="c")
 
 
-def test_a_host_that_has_just_died_delays_the_answer_by_less_than_a_second(run):
+def test_a_host_that_has_just_died_delays_the_answer_by_less_than_a_second(run, autojump_clock):
     async def story(site):
         a, b, _ = site
         await b.stop(is_clean=False, is_noticed=False)
@@ -88,7 +88,7 @@ def test_a_host_that_has_just_died_delays_the_answer_by_less_than_a_second(run):
         assert await a.gaps() == [("b", "NO_ANSWER")]
         assert trio.current_time() - began < 1
 
-    run(story)
+    run(story, clock=autojump_clock)
 
 
 def test_events_wait_for_a_host_that_can_take_them(run):

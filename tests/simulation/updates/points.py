@@ -359,6 +359,12 @@ def damaged_point(world: PointWorld) -> None:
     expect(f"'{STRAY}'" in refused.failure, f"--yes gives {refused}")
     agreed = terminal.run(world.rng.choice(world.agents), command, Keyboard(lambda: "y"))
     expect(not agreed.failure, f"a person gets {agreed}")
+    world.await_running(FIRST)
+    giving_up = f"edgek project delete-point {PROJECT} {point}"
+    said = terminal.run(world.agents[0], "edgek status").output
+    expect(giving_up in said, f"status says {said}")
+    deleted = terminal.run(world.agents[0], f"{giving_up} --yes")
+    expect(not deleted.failure, f"a person gets {deleted}")
     _await_rollback(world, FIRST, may_need_person=False)
 
 
