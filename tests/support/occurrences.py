@@ -4,7 +4,7 @@ from edgek.api import event_facts as facts
 from edgek.api.machinery import times
 from edgek.cluster.journal.occurrence import Occurrence, Past, Subject
 from edgek.cluster.replication.hlc import Stamp
-from edgek.status.timeline.scope import RUNS_PODS
+from edgek.status.timeline.stays import RUNS_PODS
 
 MIDNIGHT = times.to_epoch(times.parse("2027-01-08T00:00:00Z"))
 COLLECTOR = Subject("Deployment", "shop", "collector", "d1")

@@ -29,7 +29,7 @@ from edgek.server.routes import ApiRoute
 from edgek.server.streams import pods
 from edgek.status.behaviours.registry import judging, judging_all
 from edgek.status.printers.ages import seconds_of
-from edgek.status.timeline import closing, story
+from edgek.status.timeline import absences, closing, story
 from edgek.status.timeline.runs import Run
 from edgek.status.timeline.scope import SITE, Reader
 from edgek.util.classes import evolve
@@ -37,6 +37,7 @@ from edgek.util.humanize import abridged
 from edgek.util.tasks.timeslice import in_turns
 
 DELETED = "Deleted"
+NO_NAMESPACE = "-"  # None has this name, so the answer has only what is outside namespaces.
 SITE_ENTRIES = 20  # a screen
 OBJECT_ENTRIES = 40
 ENTRIES_MAX = 2000
@@ -90,7 +91,12 @@ def _since(query: Query, now: float) -> float:
 async def _past(context: Context, namespace: str, since: float) -> Past:
     if context.past is None:
         raise PeerUnavailable("tell what has happened: this agent keeps no journal of events")
-    return await context.past(namespace, since)
+    past = await context.past(namespace, since)
+    if not any(map(absences.may_have_begun_earlier, past.occurrences)):
+        return past
+    ever = await context.past(NO_NAMESPACE, 0.0)
+    whole = await in_turns(absences.adding_beginnings(past.occurrences, ever.occurrences))
+    return evolve(past, occurrences=tuple(whole))
 
 
 def _reader(context: Context) -> Reader:

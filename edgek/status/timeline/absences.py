@@ -32,6 +32,34 @@ def marking_cut_off(occurrences: Sequence[Occurrence]) -> Sliced[list[Occurrence
     return marked[::-1]
 
 
+def may_have_begun_earlier(it: Occurrence) -> bool:
+    """An agent that starts reports each host that is away, however long it has been."""
+    return it.reason == facts.HOST_GONE and facts.UNSEEN in it.facts
+
+
+def adding_beginnings(
+    asked: Sequence[Occurrence], ever: Sequence[Occurrence]
+) -> Sliced[list[Occurrence]]:
+    """Add the earlier reports of each absence that `asked` reports anew. `ever` has them all."""
+    known = {(it.host, it.stamp, it.about.name) for it in asked if it.reason == facts.HOST_GONE}
+    absences, added = Absences(), list[Occurrence]()
+    earlier: dict[str, list[Occurrence]] = {}  # the reports of each host's latest absence
+    for it in (yield from marking_cut_off(ever)):
+        yield
+        if it.about.kind != "Node" or it.reason not in REASONS:
+            continue
+        host = it.about.name
+        if absences.take(it) or not absences.is_gone(host):
+            earlier.pop(host, None)
+        if it.reason != facts.HOST_GONE or not absences.is_gone(host):
+            continue
+        if (it.host, it.stamp, host) not in known:
+            earlier.setdefault(host, []).append(it)
+        elif may_have_begun_earlier(it):
+            added += earlier.pop(host, ())
+    return sorted([*added, *asked], key=lambda it: it.stamp)
+
+
 class Absences:
     """Takes the occurrences of `REASONS` in order.
 
@@ -49,6 +77,9 @@ class Absences:
         if it.reason == facts.HOST_GONE:
             return self._take_going(line)
         return self._take_return(line) if it.reason == facts.HOST_BACK else self._take_start(line)
+
+    def is_gone(self, host: str) -> bool:
+        return host in self._gone
 
     def _take_going(self, line: Line) -> Line | None:
         it = line.first
@@ -94,14 +125,14 @@ class Absences:
         it, back = line.first, self._back.get(line.host)
         if self._gone.pop(line.host, None):
             line.text = sentences.of_return(it)
-        elif back and not back.is_dropped and _explains(it, back.last):
+        elif back and not back.is_dropped and explains(it, back.last):
             back.text, back.last = sentences.of_return(it), it
             return None
         self._back[line.host] = line
         return line
 
 
-def _explains(start: Occurrence, report: Occurrence) -> bool:
+def explains(start: Occurrence, report: Occurrence) -> bool:
     is_soon = start.stamp.wall_ms - report.stamp.wall_ms <= SAME_RETURN_MS
     return is_soon and report.reason == facts.HOST_BACK
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Hashable, Sequence
 
 from edgek.api import event_facts as facts
 from edgek.cluster.journal.occurrence import Occurrence
-from edgek.status.timeline import absences, scope, sentences
+from edgek.status.timeline import absences, ranking, scope, sentences, stays
 from edgek.status.timeline.line import Line
 from edgek.util.tasks.sliced import Sliced
 
@@ -45,7 +44,7 @@ def folding(occurrences: Sequence[Occurrence], *, with_namespace: bool) -> Slice
             changed_at[scope.key_of(it.owner)] = len(lines) - 1
             continue
         text = sentences.of(it, with_namespace=with_namespace)
-        line, owner = Line(it, it, scope.host_of(it), text, it.count), scope.key_of(it.owner)
+        line, owner = Line(it, it, stays.host_of(it), text, it.count), scope.key_of(it.owner)
         position, earlier = open_lines.get(key := _sameness(line), (-1, None))
         place = "" if it.owner.kind in sentences.BATCH else line.host
         since = max(changed_at.get(owner, -1), changed_at.get(place, -1))
@@ -69,25 +68,12 @@ def fitting(lines: Sequence[Line], limit: int) -> Sliced[tuple[list[Line], int]]
         lines = yield from _thinning(lines)
     if len(lines) <= limit:
         return list(lines), 0
-    ranked, told = [], Counter[Hashable]()
-    for position in reversed(range(len(lines))):  # No owner's third line displaces another's first.
-        line = lines[position]
-        weight, owner = _weight(line.first), scope.key_of(line.first.owner)
-        ranked.append((weight + told[owner, weight] // 3, -position))
-        told[owner, weight] += 1
-        yield
-    kept = sorted(-position for _, position in sorted(ranked)[:limit])
-    return [lines[position] for position in kept], len(lines) - limit
-
-
-def is_failure(it: Occurrence) -> bool:
-    is_bad = it.facts.get(facts.EXIT_CODE) != "0" or it.type == "Warning"
-    return it.reason == facts.EXITED and is_bad
+    return (yield from ranking.keeping(lines, limit)), len(lines) - limit
 
 
 def _is_routine(it: Occurrence) -> bool:
     if it.reason == facts.EXITED:
-        return not is_failure(it) and it.owner.kind in sentences.BATCH
+        return not ranking.is_failure(it) and it.owner.kind in sentences.BATCH
     return it.reason in _ROUTINE or it.component == _VERDICTS
 
 
@@ -141,16 +127,3 @@ def _thinning(lines: Sequence[Line]) -> Sliced[list[Line]]:
             line.is_dropped = True
             yield
     return [line for line in lines if not line.is_dropped]
-
-
-def _weight(it: Occurrence) -> int:
-    """Lines of the least weight are kept first."""
-    if it.reason in (facts.CORDONED, facts.UNCORDONED, facts.DRAINED, facts.AGENT_STARTED):
-        return 3
-    if it.reason in scope.OF_HOSTS or it.reason == facts.ROLLED_BACK:
-        return 0
-    if is_failure(it) or it.facts.get(facts.OUTCOME) == facts.FAILED:
-        return 1
-    if facts.tells_story(it.reason, it.facts):
-        return 3 if it.facts.get(facts.ACTION) == facts.CREATED else 2
-    return 3 if it.type == "Warning" else 4

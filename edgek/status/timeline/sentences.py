@@ -10,6 +10,7 @@ from edgek.util.humanize import abridged
 MESSAGE_CHARS_MAX = 200
 CHAIN_CHARS_MAX = 100
 BATCH = ("Job", "CronJob")
+ROLLED_BACK = "rolled-back"  # an ACTION that no Event has: `rollbacks.py` works it out
 _KNOWN_BY_NAME = ("Deployment", "StatefulSet", "DaemonSet")
 _OF_HOST = {
     facts.DISK_HAS_ROOM: "The disk has room again",
@@ -120,11 +121,12 @@ def _change(it: Occurrence, name: str) -> str:
     if source:
         who = f"The file {source}" if via == facts.FILE else source
     action = it.facts.get(facts.ACTION, facts.UPDATED)
-    if action != facts.UPDATED:
+    if action not in (facts.UPDATED, ROLLED_BACK):
         return f"{who} {action} {name}"
     done = []
     if image := it.facts.get(facts.IMAGE):
-        done.append(f"changed the image of {name} to {image}")
+        back = f"rolled back {name} to the image {image}"
+        done.append(back if action == ROLLED_BACK else f"changed the image of {name} to {image}")
     if replicas := it.facts.get(facts.REPLICAS):
         old = f" from {it.facts[facts.OLD_REPLICAS]}" if facts.OLD_REPLICAS in it.facts else ""
         done.append(f"scaled {'it' if done else name}{old} to {replicas}")

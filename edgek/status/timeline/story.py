@@ -6,12 +6,13 @@ from collections.abc import Iterator, Sequence
 
 from edgek.api import event_facts as facts
 from edgek.api.answers.timeline import Entry, Missing, Subject
+from edgek.api.kinds import pod_state
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.journal.occurrence import Occurrence, Past
-from edgek.status.timeline import folding, missing, runs, scope
+from edgek.status.timeline import folding, missing, probes, ranking, rollbacks, runs, scope
 from edgek.status.timeline.line import Line
 from edgek.status.timeline.runs import Run
 from edgek.util.classes import frozen
@@ -41,10 +42,12 @@ class Story:
 
 def telling(question: Question, past: Past, snapshot: Snapshot) -> Sliced[Story]:
     subject, reader = question.subject, question.reader
-    hosts_now = yield from _hosts_now(question, snapshot)
-    chosen = yield from scope.choosing(past.occurrences, subject, reader, hosts_now)
+    running = yield from _running(question, snapshot)
+    chosen = yield from scope.choosing(past.occurrences, subject, reader, running)
     is_wide = subject == scope.SITE or subject.kind == "Node"
-    lines = yield from folding.folding(chosen.occurrences, with_namespace=is_wide)
+    told = yield from probes.dropping_those_of_starts(chosen.occurrences, snapshot)
+    told = yield from rollbacks.marking(told, snapshot)
+    lines = yield from folding.folding(told, with_namespace=is_wide)
     if question.only_warnings:
         lines = [line for line in lines if _is_warning(line.first)]
     lines, left_out = yield from folding.fitting(lines, question.limit)
@@ -52,7 +55,7 @@ def telling(question: Question, past: Past, snapshot: Snapshot) -> Sliced[Story]
     starts = yield from runs.starts_by_pod(chosen.occurrences)
     for line in lines:
         entries.append(entry := _entry(line))
-        run = runs.of(line.last, snapshot, starts) if folding.is_failure(line.last) else None
+        run = runs.of(line.last, snapshot, starts) if ranking.is_failure(line.last) else None
         if run and reader.may_read_logs(run.pod):
             failed.append((line.last.last_stamp, entry, run))
         yield
@@ -81,24 +84,24 @@ def is_part(key: ObjectKey, subject: ObjectKey, snapshot: Snapshot) -> bool:
     return key == subject
 
 
-def _hosts_now(question: Question, snapshot: Snapshot) -> Sliced[set[str]]:
+def _running(question: Question, snapshot: Snapshot) -> Sliced[list[Pod]]:
     """A pod that has run quietly has left no Event that names its host."""
-    subject, reader, hosts = question.subject, question.reader, set[str]()
+    subject, reader, pods = question.subject, question.reader, list[Pod]()
     if subject.kind == "Node" or (subject == scope.SITE and reader.sees_hosts):
-        return hosts
+        return pods
     for pod in snapshot.list(Pod):
         key = pod.key
         is_within = subject in (scope.SITE, ObjectKey("Namespace", "", key.namespace))
         is_near = key.namespace == subject.namespace
         is_own = is_within or (is_near and is_part(key, subject, snapshot))
-        if is_own and pod.spec.node_name and reader.may_list_events(key.namespace):
-            hosts.add(pod.spec.node_name)
+        if is_own and not pod_state.is_terminal(pod) and reader.may_list_events(key.namespace):
+            pods.append(pod)
         yield
-    return hosts
+    return pods
 
 
 def _is_warning(it: Occurrence) -> bool:
-    return it.type == "Warning" or folding.is_failure(it)
+    return it.type == "Warning" or ranking.is_failure(it)
 
 
 def _entry(line: Line) -> Entry:

@@ -173,6 +173,7 @@ def test_the_story_of_an_object_has_no_hosts_while_it_is_deleted():
     night.of_host("03:00", "attic", facts.BOOTED)
     night.change("04:00", action=facts.CREATED)
     night.of_host("05:00", "attic", facts.DRAINING)
+    night.of_pod("05:01", "attic", "Killing", "collector-2")
     reasons = [it["reason"] for it in tell(night, KEY).entries]
     assert reasons == [facts.EXITED, facts.CHANGED, facts.CHANGED, facts.DRAINING]
 
