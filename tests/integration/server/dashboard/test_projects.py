@@ -11,6 +11,7 @@ from playwright.sync_api import expect
 
 from edgek.api import event_facts as facts
 from edgek.api.apps import Deployment
+from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.api.stored import digests
@@ -25,8 +26,9 @@ from tests.support.benches import controllerkit
 from tests.support.browser import CHROMIUM
 from tests.support.objects import storagekit as kit
 from tests.support.objects.verdicts import container
-from tests.support.occurrences import at, bad_night
+from tests.support.occurrences import COLLECTOR, at, bad_night
 from tests.support.pods.registry import Registry
+from tests.support.server import rolekit
 from tests.support.server.rolekit import NATIVE, binding, doc, path, workload
 from tests.support.server.serverkit import FakePodIO
 from tests.unit.status.behaviours.delivered.case import applied
@@ -324,6 +326,10 @@ def test_a_viewer_cannot_take_the_update_that_a_registry_offers(page, visit, age
 
 def test_a_workloads_timeline_is_in_local_time_and_says_what_is_missing(page, visit, agent, night):
     agent.put(workload("Deployment", "collector"))
+    agent.put(rolekit.pod("collector-3", nodeName="n1"))  # Only a log that exists is offered.
+    uid = agent.world.store.get(ObjectKey("Pod", "shop", "collector-3"))["metadata"]["uid"]
+    ended = {"owner": COLLECTOR, "container": "c", "exit_code": 5, "run": 0}
+    night.add("08:56", "n1", Subject("Pod", "shop", "collector-3", uid), facts.EXITED, **ended)
     visit("object/deployments/shop/collector")
     timeline = region(page, "Timeline")
     entries = timeline.get_by_role("listitem")
@@ -336,11 +342,12 @@ def test_a_workloads_timeline_is_in_local_time_and_says_what_is_missing(page, vi
         "16:12:00.*attic",
         "17:30:00.*cellar.*root changed the image",
         f"17:40:00.*{re.escape(MARKUP)}",
+        "17:56:00.*n1.*exited with code 5",
     )
     expect(entries).to_have_text(list(map(re.compile, expected)))
     assert "\u202e" not in timeline.text_content()
     expect(timeline).to_contain_text(re.compile("Missing from .*17:00:00: .*roof"))
-    expect(timeline.locator("code")).to_have_text("edgek logs -n shop collector-1 -c collector")
+    expect(timeline.locator("code")).to_have_text("edgek logs -n shop collector-3 -c c")
     look(page, "timeline")
 
     assert night.asked_since[-1] == 86_400
