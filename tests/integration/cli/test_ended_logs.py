@@ -1,6 +1,6 @@
 """`edgek logs` for a pod that is gone."""
 
-from tests.shell.server.streams.test_ended_logs import keep
+from tests.shell.server.streams.ended_logs import keep
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 

@@ -9,7 +9,7 @@ from edgek.api.pod import Pod
 from edgek.controllers.runtime.events import EVENT_BURST, Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.host.runtime.model import Phase
-from tests.shell.pods.test_restart_rule import Service, shut_down
+from tests.shell.pods.restarting_service import Service, shut_down
 
 
 def exits(service):

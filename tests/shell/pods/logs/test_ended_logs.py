@@ -16,7 +16,7 @@ from edgek.host.facts.disk import Room
 from edgek.pods.logs import ended, keeper, retention
 from edgek.pods.logs.origin import FOLDER
 from edgek.pods.logs.reader import LogOptions, log_path, read_log
-from tests.shell.pods.test_kept_containers import Service
+from tests.shell.pods.kept_service import Service
 from tests.support.pods.podman_rig import Rig, key, pod_document
 
 SAMPLE = Path(__file__).parents[4] / "fixtures" / "ended-logs"

@@ -5,27 +5,12 @@ from contextlib import asynccontextmanager
 import pytest
 import trio.testing
 
-from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Create, Delete
-from edgek.pods.logs import ended
+from tests.shell.server.streams.ended_logs import DEFAULT, keep
 from tests.support.objects.memberkit import node
 from tests.support.server.serverkit import serving
 from tests.support.server.two_nodes import POD, Way
-
-DEFAULT = ObjectKey("Namespace", "", "default")
-
-
-def keep(server, text, removed_at=1.0):
-    state_dir = server.config.state_dir
-    (state_dir / "pods").mkdir(parents=True)
-    for name in ("last", "previous"):
-        lines = (f"2027-01-01T00:00:00Z stdout F {word}\n" for word in (name, text))
-        (state_dir / name).write_text("".join(lines))
-    uid = server.store.get(DEFAULT)["metadata"]["uid"]
-    record = ended.Record("default", uid, "web", "u", "Pod/web", "", ["c", "d"], 0, removed_at, 0)
-    last, previous = ended.Run(state_dir / "last"), ended.Run(state_dir / "previous")
-    ended.save(state_dir, record, {"c": [last, previous], "d": [last]})
 
 
 @asynccontextmanager
