@@ -21,10 +21,10 @@ import pytest
 from edgek.api import event_facts as facts
 from edgek.api.answers.timeline import Timeline
 from edgek.host.install import sample
+from tests.installed.harness.filling import fill
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.installed.harness.lab import BENCHES, node_of, on_each, start_lab
 from tests.installed.harness.pod_paths import name_of
-from tests.installed.test_short_host import fill
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

@@ -8,6 +8,7 @@ import pytest
 
 from edgek.host.facts.pressure import EVICT_S, RELIEVE_S
 from tests.installed.harness import environments
+from tests.installed.harness.filling import fill
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
@@ -25,18 +26,6 @@ services:
     volumes: [data:/data]
 volumes: {data: {}}
 """
-# Allocating writes no data, so the rig's disk stays a sparse file.
-FILL = """
-    size=$(( $(stat -f -c '%a * %S' FOLDER) - LEFT )); n=0
-    while [ $size -ge 4096 ]; do
-      n=$((n + 1)); fallocate -l $size FOLDER/filler$n && [ LEFT -gt 0 ] && break
-      size=$((size / 2))
-    done 2> /dev/null; true
-"""
-
-
-def fill(folder: str, left: int = 0) -> str:
-    return FILL.replace("FOLDER", folder).replace("LEFT", str(left))
 
 
 @pytest.fixture(scope="module")
