@@ -93,8 +93,8 @@ class FolderWorld(ClusterWorld):
         return has_them()
 
 
-def without_origin(node, applied, document=records.document):
-    doc = document(node, applied)
+def without_origin(node, applied, folder="", document=records.document):
+    doc = document(node, applied)  # The release recorded no folder either.
     del doc["data"]["origin"]
     return doc
 
