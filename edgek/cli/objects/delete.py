@@ -88,9 +88,7 @@ def delete(
 
     For a Compose project, it also waits until no restore or rollback writes the data. It only warns
     of the project's containers on an unreachable host, which stop when that host is back.
-
-    A Job's pod first sends its results. It gives them up if its volume or its namespace is deleted,
-    which is asked, or with --force if it only copies or its host is unreachable.
+    A Job's pod first sends its results.
     """
     client = Client()
     wanted = chosen(
