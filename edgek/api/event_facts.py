@@ -97,7 +97,7 @@ TRUE, FALSE = "true", "false"
 # Values of CAUSE: why a host is gone. They are also causes of a move.
 SILENT = "silent"
 SHUT_DOWN = "shut-down"
-PART_TIME = "part-time"  # It is off, as such a host often is.
+PART_TIME = "part-time"  # It went silent, as such a host often does.
 # Further causes of a move or an eviction
 DRAIN = "drain"
 REBALANCE = "rebalance"

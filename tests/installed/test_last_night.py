@@ -14,6 +14,8 @@ import os
 import re
 import shutil
 from dataclasses import dataclass
+from datetime import datetime, timedelta
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -78,6 +80,7 @@ class Morning:
     drained_name: str
     off_name: str
     crashed_pod: str
+    crashed_uid: str
 
 
 def collector(server: Host, host: str = "") -> dict:
@@ -159,7 +162,8 @@ def morning(boot) -> Morning:
     update_and_roll_back(server)
     pod = collector(server)
     drained, off = sorted(benches, key=lambda bench: name_of(bench) != node_of(pod))
-    night = Morning(server, drained, name_of(drained), name_of(off), pod["metadata"]["name"])
+    meta = pod["metadata"]
+    night = Morning(server, drained, name_of(drained), name_of(off), meta["name"], meta["uid"])
     crash(server, night.crashed_pod)
     server.run(f"edgek drain {night.drained_name}; edgek uncordon {night.drained_name}")
     collector(server, night.off_name)
@@ -214,6 +218,8 @@ def test_the_site_tells_each_accident_in_order(morning: Morning, reader: str) ->
         (facts.BOOTED, "server"),
     )
     assert_told(story, (facts.HOST_GONE, morning.off_name), (facts.BOOTED, morning.drained_name))
+    moments = [datetime.fromisoformat(entry["time"]) for entry in story["entries"]]
+    assert all(later > earlier - timedelta(minutes=1) for earlier, later in pairwise(moments))
 
 
 def test_the_collector_tells_its_night(morning: Morning) -> None:
@@ -245,11 +251,12 @@ def test_the_host_that_is_off_has_a_story(morning: Morning) -> None:
 
 def test_the_printed_step_shows_the_log_of_the_crash(morning: Morning) -> None:
     server = morning.server
-    assert not server.find(f"pod {morning.crashed_pod} -n field")
+    pods = server.get("pods -n field")["items"]
+    assert morning.crashed_uid not in (pod["metadata"]["uid"] for pod in pods)
     told = server.attempt(f"edgek why -n field deploy/collector {SINCE}").stdout
     step = re.search(r"^Next: (edgek logs .*)", told, re.MULTILINE)
     assert step, told
-    assert morning.crashed_pod in step[1]
+    assert {morning.crashed_pod, morning.crashed_uid} & {*step[1].split()}
     assert LAST_WORDS in server.run(step[1])
 
 
@@ -268,6 +275,7 @@ def test_an_editor_of_another_namespace_sees_none_of_it(morning: Morning) -> Non
         f"why job/sweep {SINCE}",
         f"events {SINCE}",
         f"logs {morning.crashed_pod}",
+        f"logs {morning.crashed_uid}",
     ):
         done = server.attempt(f"edgek {ben} {words} -n field")
         assert (bool(done.returncode), done.stdout) == (True, ""), done

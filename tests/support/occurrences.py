@@ -44,8 +44,8 @@ class Night:
     def of_host(self, clock, name, reason, by="", **more):
         self.add(clock, by or name, Subject("Node", "", name), reason, **more)
 
-    def of_pod(self, clock, host, reason, name="collector-1", owner=COLLECTOR, **more):
-        pod = Subject("Pod", owner.namespace, name, f"uid-{name}")
+    def of_pod(self, clock, host, reason, name="collector-1", owner=COLLECTOR, uid="", **more):
+        pod = Subject("Pod", owner.namespace, name, uid or f"uid-{name}")
         self.add(clock, host, pod, reason, owner=owner, **more)
 
     def exit(self, clock, host, code=1, owner=COLLECTOR, run=0, **more):

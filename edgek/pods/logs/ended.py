@@ -42,16 +42,18 @@ def log_of(state_dir: Path, record: Record, container: str, *, previous: bool) -
 
 
 def find(state_dir: Path, namespace: str, namespace_uid: str, name: str) -> Record | None:
-    """Return the record of this host's last pod with that name."""
-    records = map(_read, _folders(state_dir, _hash(namespace, name)))
-    found = (r for r in records if r and r.namespace_uid == namespace_uid and r.name == name)
+    """Return the record of this host's last pod with that name or UID. Names are used again."""
+    prefix = _hash(namespace, name)
+    folders = (f for f in _folders(state_dir) if {prefix, name} & {*f.name.split("-", 1)})
+    records = (r for r in map(_read, folders) if r and r.namespace_uid == namespace_uid)
+    found = (record for record in records if name in (record.name, record.uid))
     return max(found, key=lambda record: record.running_s, default=None)
 
 
 def load(state_dir: Path) -> list[Record]:
     """Return all records, oldest first. Remove the folders that a crash has left without one."""
     records = []
-    for folder in _folders(state_dir, ""):
+    for folder in _folders(state_dir):
         if record := _read(folder):
             records.append(record)
         else:
@@ -106,8 +108,8 @@ def _folder(state_dir: Path, record: Record) -> Path:
     return state_dir / FOLDER / f"{_hash(record.namespace, record.name)}-{record.uid}"
 
 
-def _folders(state_dir: Path, prefix: str) -> Iterator[Path]:
-    return (state_dir / FOLDER).glob(f"{prefix}*-*")
+def _folders(state_dir: Path) -> Iterator[Path]:
+    return (state_dir / FOLDER).glob("*-*")
 
 
 def _read(folder: Path) -> Record | None:

@@ -81,7 +81,7 @@ def _container(record: Record, query: Query) -> str:
 
 
 async def _find(context: Context, route: ApiRoute, request: Request) -> _Kept:
-    """Return the last pod of that name. A member that asks gets only this host's."""
+    """Return the last pod of that name or UID. A member that asks gets only this host's."""
     snapshot, me = context.cache.snapshot, context.config.node_name
     missing = f'pods "{route.name}" not found'
     namespace = snapshot.get(Namespace, "", route.namespace)

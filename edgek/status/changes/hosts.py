@@ -18,14 +18,14 @@ STEP_MIN_S = 2.0  # A smaller step of the clock is an ordinary correction.
 _GONE = {
     ef.SILENT: ("Warning", "The host went silent"),
     ef.SHUT_DOWN: ("Normal", "The host shut down"),
-    ef.PART_TIME: ("Normal", "The part-time host went off"),
+    ef.PART_TIME: ("Normal", "The part-time host went silent"),
 }
 
 
 def cause_of_absence(node: Node, away: Away) -> str:
-    if node.is_part_time():
-        return ef.PART_TIME
-    return ef.SHUT_DOWN if away.left else ef.SILENT
+    if away.left:
+        return ef.SHUT_DOWN
+    return ef.PART_TIME if node.is_part_time() else ef.SILENT
 
 
 def boot_id_of(node: Node) -> str:

@@ -23,7 +23,7 @@ REPLACED_WITHIN_S = 60.0  # A later pod is a new one, and replaces none.
 _WHY = {
     ef.SILENT: "which went silent",
     ef.SHUT_DOWN: "which shut down",
-    ef.PART_TIME: "which is off",
+    ef.PART_TIME: "which went silent",
     ef.DRAIN: "which is cordoned",
     ef.REBALANCE: "to spread the pods",
     ef.EVICTION: "which evicted it",

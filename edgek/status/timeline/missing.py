@@ -17,7 +17,7 @@ NAMES_MAX = 4
 _RECORDED = ("", "Node", "Namespace", "Pod", "CronJob", "ConfigMap", "Secret")
 _TEXTS = {
     GapCause.AWAY: "the events of {}: away, and no other host has a copy",
-    GapCause.COPY_ONLY: "any last events of {}: off or out of reach, so a copy was read",
+    GapCause.COPY_ONLY: "what has happened on {} while off or out of reach",
     GapCause.NO_ANSWER: "the events of {}: no answer in time",
     GapCause.OLDER_RELEASE: "the events of {}: an older release keeps no history",
     GapCause.TRIMMED: "some events of {}: there were more than are kept",

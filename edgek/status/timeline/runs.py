@@ -15,12 +15,16 @@ from edgek.status.timeline import scope, sentences
 from edgek.util.classes import frozen
 from edgek.util.tasks.sliced import Sliced
 
-type Starts = Mapping[str, Sequence[Occurrence]]  # the last two of each pod, by its UID
+
+@frozen
+class Starts:
+    by_uid: Mapping[str, Sequence[Occurrence]]  # the last two of each pod
+    last_uids: Mapping[ObjectKey, str]  # of the last pod that has started under each name
 
 
 @frozen
 class Run:
-    pod: ObjectKey
+    pod: ObjectKey  # Its UID takes the place of a name that a later pod has got.
     host: str
     container: str
     is_previous: bool  # The container has started once more since, or waits to.
@@ -35,21 +39,26 @@ class Run:
 
 def starts_by_pod(occurrences: Sequence[Occurrence]) -> Sliced[Starts]:
     starts: dict[str, list[Occurrence]] = {}
+    last_uids: dict[ObjectKey, str] = {}
     for it in occurrences:
         if it.reason == "Started":
             starts[it.about.uid] = [*starts.get(it.about.uid, ())[-1:], it]
+            last_uids[scope.key_of(it.about)] = it.about.uid
         yield
-    return starts
+    return Starts(starts, last_uids)
 
 
 def of(ended: Occurrence, snapshot: Snapshot, starts: Starts) -> Run | None:
     """Return None if `edgek logs` would show another run."""
     key, container = scope.key_of(ended.about), ended.facts.get(facts.CONTAINER, "")
     pod, first = snapshot.find(key), sentences.number(ended, facts.RUN)
-    if pod is None:
-        after = (it for it in starts.get(ended.about.uid, ()) if it.last_stamp > ended.last_stamp)
+    uid = ended.about.uid
+    if pod is None or pod.metadata.uid != uid:
+        if pod is not None or starts.last_uids.get(key, uid) != uid:
+            key = key._replace(name=uid)
+        after = (it for it in starts.by_uid.get(uid, ()) if it.last_stamp > ended.last_stamp)
         later = sum(it.count if it.stamp > ended.last_stamp else 1 for it in after)
-    elif isinstance(pod, Pod) and pod.metadata.uid == ended.about.uid and first is not None:
+    elif isinstance(pod, Pod) and first is not None:
         counts = (_newest_run(c) for c in pod_state.container_statuses(pod) if c.name == container)
         later = next(counts, 0) - (first + ended.count - 1)
     else:

@@ -18,11 +18,14 @@ _OF_HOST = {
     facts.MEMORY_IS_LEFT: "The host has enough memory again",
     facts.DRAINED: "The host is drained",
 }
-_GONE = {facts.SHUT_DOWN: "The host was shut down", facts.PART_TIME: "The part-time host went off"}
+_GONE = {
+    facts.SHUT_DOWN: "The host was shut down",
+    facts.PART_TIME: "The part-time host went silent, without a shutdown",
+}
 _WHY_MOVED = {
     facts.SILENT: " because its host went silent",
     facts.SHUT_DOWN: " because its host was shut down",
-    facts.PART_TIME: " because its host was off",
+    facts.PART_TIME: " because its host went silent",
     facts.DRAIN: " for a drain",
     facts.REBALANCE: " to spread the load",
     facts.EVICTION: " after an eviction",
@@ -144,7 +147,7 @@ def _of_host(it: Occurrence) -> str:
         case facts.HOST_BACK:
             return "The host is back"
         case facts.BOOTED:
-            return f"The host booted{_unclean(it)}"
+            return f"The host booted{_unclean(it) or ' after a shutdown'}"
         case facts.AGENT_STARTED:
             return f"The agent started{_unclean(it)}"
         case facts.CLOCK_JUMPED:

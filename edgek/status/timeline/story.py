@@ -12,14 +12,13 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.journal.occurrence import Occurrence, Past
-from edgek.status.timeline import folding, missing, probes, ranking, rollbacks, runs, scope
+from edgek.status.timeline import clocks, folding, missing, probes, ranking, rollbacks, runs, scope
 from edgek.status.timeline.line import Line
 from edgek.status.timeline.runs import Run
 from edgek.util.classes import frozen
 from edgek.util.humanize import counted
 from edgek.util.tasks.sliced import Sliced
 
-CLOCK_SLACK_S = 60.0  # Entries show minutes, and hosts' clocks differ a little.
 _TIMES_GO_BACK = "The times go back here, because a clock was wrong. The order is right"
 
 
@@ -43,7 +42,8 @@ class Story:
 def telling(question: Question, past: Past, snapshot: Snapshot) -> Sliced[Story]:
     subject, reader = question.subject, question.reader
     running = yield from _running(question, snapshot)
-    chosen = yield from scope.choosing(past.occurrences, subject, reader, running)
+    occurrences = yield from clocks.correcting(past.occurrences)
+    chosen = yield from scope.choosing(occurrences, subject, reader, running)
     is_wide = subject == scope.SITE or subject.kind == "Node"
     told = yield from probes.dropping_those_of_starts(chosen.occurrences, snapshot)
     told = yield from rollbacks.marking(told, snapshot)
@@ -128,7 +128,7 @@ def _with_clock_notes(lines: Sequence[Line], entries: Sequence[Entry]) -> Iterat
     is_said, before = False, 0.0
     for line, entry in zip(lines, entries, strict=True):
         is_said = is_said or line.first.reason == facts.CLOCK_JUMPED
-        if not is_said and line.first.at < before - CLOCK_SLACK_S:
+        if not is_said and line.first.at < before - clocks.SLACK_S:
             is_said = True
             note = entry.copy()
             note["subject"], note["reason"] = subject_of(scope.SITE), facts.CLOCK_JUMPED

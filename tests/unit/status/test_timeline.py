@@ -130,6 +130,39 @@ def test_the_order_is_the_journals_and_a_clock_that_went_back_is_said():
     assert [text for _, text, _ in said(night)][1:-1] == ["The host's clock went back by 1 h"]
 
 
+def clocks_of(night):
+    return [entry["time"][11:16] for entry in tell(night).entries]
+
+
+def test_the_times_of_a_clock_that_was_set_behind_the_others_are_corrected():
+    night = Night()
+    night.exit("05:00", "attic", 1)
+    night.of_host("04:01", "cellar", facts.CLOCK_JUMPED, step_s=-3600)
+    night.exit("05:10", "attic", 2)
+    night.change("04:20", image="c:2")
+    night.of_host("05:30", "cellar", facts.BOOTED)
+    assert clocks_of(night) == ["05:00", "05:01", "05:10", "05:20", "05:30"]
+
+
+def test_the_times_of_a_clock_that_is_put_right_later_are_corrected():
+    night = Night()
+    night.exit("05:00", "attic", 1)
+    night.of_host("02:10", "cellar", facts.BOOTED)
+    night.of_host("05:12", "cellar", facts.CLOCK_JUMPED, step_s=3 * 3600)
+    assert clocks_of(night) == ["05:00", "05:10", "05:12"]
+
+
+def test_the_times_of_a_clock_that_had_been_ahead_stay():
+    night = Night()
+    night.change("05:00", image="c:2")
+    night.of_host("04:01", "cellar", facts.CLOCK_JUMPED, step_s=-3600)
+    night.exit("04:10", "attic", 1)
+    night.change("04:20", image="c:3")
+    night.exit("05:10", "attic", 2)
+    night.change("05:20", image="c:4")
+    assert clocks_of(night) == ["05:00", "04:01", "04:10", "04:20", "05:10", "05:20"]
+
+
 def test_a_screen_keeps_what_matters_and_counts_the_rest():
     night = Night()
     night.exit("00:30", "attic", 9, Subject("Deployment", "shop", "quiet"), name="quiet-1")
@@ -176,6 +209,15 @@ def test_the_story_of_an_object_has_no_hosts_while_it_is_deleted():
     night.of_pod("05:01", "attic", "Killing", "collector-2")
     reasons = [it["reason"] for it in tell(night, KEY).entries]
     assert reasons == [facts.EXITED, facts.CHANGED, facts.CHANGED, facts.DRAINING]
+
+
+def test_a_pod_whose_name_was_used_again_is_named_by_its_uid():
+    night = Night()
+    night.exit("01:00", "attic", uid="first")
+    assert ["collector-1" in run.command() for _, run in tell(night).runs] == [True]
+    night.of_pod("02:00", "attic", "Started", uid="second")
+    [(_, run)] = tell(night).runs
+    assert run.command() == ["edgek", "logs", "-n", "shop", "first", "-c", "collector"]
 
 
 def test_no_log_is_offered_that_shows_a_later_run():

@@ -47,6 +47,14 @@ async def test_the_last_pod_of_that_name_answers_and_says_that_it_is_gone(tmp_pa
         assert (await get(near, "kept=never")).status == 404
 
 
+async def test_an_earlier_pod_of_that_name_is_found_by_its_uid(tmp_path):
+    async with hosts(tmp_path) as (near, far, _):
+        keep(far, "older", uid="1-2")
+        keep(near, "newer", removed_at=2.0)
+        answer = await (await near.client()).ask("GET", f"{POD.replace('web', '1-2')}/log")
+        assert (answer.status, answer.body) == (200, b"last\nolder\n")
+
+
 @pytest.mark.parametrize("is_known", [False, True])
 async def test_a_host_that_is_away_is_named(tmp_path, is_known):
     async with hosts(tmp_path) as (near, _, way):
