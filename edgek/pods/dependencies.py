@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
@@ -20,7 +20,7 @@ from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.ingress import Ingress
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingressroute import IngressRoute
-from edgek.api.kinds.pod_state import is_deleting
+from edgek.api.kinds.pod_state import is_deleting, is_terminal, keeps_containers
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.quantity import Quantity
@@ -68,6 +68,7 @@ class Network(Protocol):
 
     async def attach(self, uid: str, pid: int, address: str, file: Path | None = ...) -> None: ...
     async def detach(self, uid: str) -> None: ...
+    def attached(self) -> dict[str, str]: ...
     async def is_tunnelled(self, pid: int, to: str = ...) -> bool: ...
     async def route_past_tunnel(self, pid: int, networks: Sequence[str]) -> None: ...
     async def kill_switch(
@@ -237,7 +238,9 @@ class Addresses:
     """Allocates a unique address to each pod of this node.
 
     An address is reserved in memory before the commit, committed before it is used, and released
-    only when nothing of the pod is left. The next pod of a Compose service gets it again."""
+    only when nothing of the pod is left. The next pod of a Compose service gets it again.
+
+    A finished pod's status still shows its address. Another pod gets it if no other is left."""
 
     _config: Config
     _store: Store
@@ -305,9 +308,16 @@ class Addresses:
             while awaited and awaited <= leaving():  # noqa: ASYNC110
                 await trio.sleep(0.05)
 
-    def _used(self) -> set[str]:
+    def _used(self, except_by: Set[str] = frozenset()) -> set[str]:
         pods = self._cache.snapshot.on_node(self._config.node_name)
-        return {*self._held.values(), *(pod.status.pod_ip or "" for pod in pods)}
+        shown = ((pod.metadata.uid, pod.status.pod_ip or "") for pod in pods)
+        return {address for uid, address in (*self._held.items(), *shown) if uid not in except_by}
+
+    def _finished(self) -> set[str]:
+        """Return the UIDs of the pods that have left the network and can never run again."""
+        pods = self._cache.snapshot.on_node(self._config.node_name)
+        ended = {p.metadata.uid or "" for p in pods if is_terminal(p) and not keeps_containers(p)}
+        return ended - self._network.attached().keys() if self._network else ended
 
     def _pick(self, pod: Pod) -> str:
         snapshot = self._cache.snapshot
@@ -318,12 +328,19 @@ class Addresses:
         for address in self.kept.of(pod):
             if address not in used and contains(block, address):
                 return address
-        try:
-            address = allocate(block, used | self.kept.owners.keys(), start=self._next)
-        except Unavailable:
-            address = allocate(block, used, start=self._next)
+        address = self._free(block, used)
         self._next += 1
         return address
+
+    def _free(self, block: str, used: set[str]) -> str:
+        """Take a finished pod's address only if none is unused, and a service's last of all."""
+        kept = self.kept.owners.keys()
+        with suppress(Unavailable):
+            return allocate(block, used | kept, start=self._next)
+        used = self._used(except_by=self._finished())
+        with suppress(Unavailable):
+            return allocate(block, used | kept, start=self._next)
+        return allocate(block, used, start=self._next)
 
 
 class Events:
