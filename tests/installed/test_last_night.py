@@ -247,6 +247,7 @@ def test_the_host_that_is_off_has_a_story(morning: Morning) -> None:
         story = timeline(reader, f"why node/{morning.off_name}")
         assert_told(story, (facts.DISK_FULL,), (facts.DISK_HAS_ROOM,), (facts.HOST_GONE,))
         assert [entry["reason"] for entry in story["entries"]].count(facts.HOST_GONE) == 1
+        assert "away since" in story["reason"]
 
 
 def test_the_printed_step_shows_the_log_of_the_crash(morning: Morning) -> None:

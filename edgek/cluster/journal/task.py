@@ -24,6 +24,7 @@ from edgek.cluster.membership import Membership
 from edgek.cluster.replication.hlc import Stamp
 from edgek.cluster.store.api import PutEvent, Store
 from edgek.errors import PeerUnavailable
+from edgek.util import memory
 
 log = logging.getLogger(__name__)
 
@@ -188,6 +189,7 @@ class Journal:
         unwritten, damage = b"".join(self._unwritten), self._loss(GapCause.DAMAGED)
         now = self._now()
 
+        @memory.bulk()
         def read() -> list[Record]:
             try:
                 kept = _lasting(self._file.read(), unwritten, damage)

@@ -32,6 +32,7 @@ from edgek.status.printers.ages import seconds_of
 from edgek.status.timeline import absences, closing, story
 from edgek.status.timeline.runs import Run
 from edgek.status.timeline.scope import SITE, Reader
+from edgek.util import memory
 from edgek.util.classes import evolve
 from edgek.util.humanize import abridged
 from edgek.util.tasks.timeslice import in_turns
@@ -48,6 +49,11 @@ QUOTE_CHARS_MAX = 160
 
 
 async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
+    with memory.bulk():
+        return await _answer(context, route, request)
+
+
+async def _answer(context: Context, route: ApiRoute, request: Request) -> Reply:
     subject, query = named(route)[1] if route.rest else SITE, request.query
     since = _since(query, context.now())
     limit = query.integer("limit", least=1) or (OBJECT_ENTRIES if route.rest else SITE_ENTRIES)
@@ -74,10 +80,15 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
         leftOut=told.left_out,
         missing=told.missing,
         state=state,
-        reason="" if state == SETTLED else reason,
+        reason=reason if state != SETTLED or _is_absent_host(subject, at) else "",
         next=step,
     )
     return Reply.json(answer)
+
+
+def _is_absent_host(subject: ObjectKey, at: Moment) -> bool:
+    """A part-time host is Settled while it is off."""
+    return subject.kind == "Node" and closing.is_out_of_reach(subject.name, at.view)
 
 
 def _since(query: Query, now: float) -> float:
