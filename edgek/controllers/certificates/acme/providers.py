@@ -26,6 +26,12 @@ CLOUDFLARE = "https://api.cloudflare.com/client/v4"
 _TTL_S = 60
 _TIMEOUT_S = 20
 _NO_PROVIDERS = ("auto", "localzone")  # One guesses whom to contact, and one writes local files.
+# How to give a key to the providers that would otherwise read it from a file.
+_KEY_FORMS = {
+    "googleclouddns": ", as base64:: followed by the key in base64",
+    "transip": ", as base64:: followed by the key in base64",
+    "oci": ", as auth_key_content",
+}
 
 
 def rfc2136(
@@ -145,7 +151,8 @@ def _load(kind: str, options: dict[str, str]) -> tuple[Any, dict[str, Any]]:
         or (kind == "route53" and not options.keys() & {"auth_access_key", "auth_username"})
         or (kind == "transip" and not options.get("auth_api_key", "").startswith("base64::"))
     ):
-        raise AcmeFailed("credentials cannot come from the host", "put them in a Secret")
+        hint = "put them in a Secret" + _KEY_FORMS.get(kind, "")
+        raise AcmeFailed("credentials cannot come from the host", hint)
     return provider_class, settings
 
 

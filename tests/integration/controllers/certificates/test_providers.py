@@ -188,8 +188,8 @@ def test_a_provider_that_splits_names_itself_downloads_no_list_of_suffixes(inter
         (solver_of("auto"), "no such provider"),
         (solver_of("hetzner", secret="token"), "unknown option token.*auth_token"),
         (solver_of("route53"), r"not installed.*dns-lexicon\[route53\]"),
-        (solver_of("transip", "/key.pem", "auth_api_key"), "cannot come from the host"),
-        (solver_of("googleclouddns", "file::/k", "auth_service_account_info"), "from the host"),
+        (solver_of("transip", "/key.pem", "auth_api_key"), "cannot come from the host.*base64::"),
+        (solver_of("googleclouddns", "file::/k", "auth_service_account_info"), "host.*base64::"),
     ],
 )
 def test_wrong_settings_are_refused_before_anybody_is_contacted(internet, solver, words):
