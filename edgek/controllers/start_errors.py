@@ -32,7 +32,7 @@ _LASTING = (
     "CdiSpec",
 )
 MESSAGE_CHARS_MAX = 300  # of a termination message or a waiting message
-# Podman 4.3 reads `cdiVersion` up to 0.5.0, and 5.4 up to 0.8.0. NVIDIA's Toolkit 1.19 writes 0.7.0.
+# Podman 4.3 reads `cdiVersion` up to 0.5.0, and 5.4 up to 0.8.0. Toolkit 1.19 writes 0.7.0.
 CDI_REJECTED = "CdiRejected"
 # By the cause in a container's facts. The first match counts.
 _LIMITS = {
