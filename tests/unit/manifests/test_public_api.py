@@ -10,6 +10,7 @@ import attrs
 
 from edgek import manifests
 from edgek.api.registry import KINDS
+from edgek.cli.root import run
 from tests.support.paths import FIXTURES, ROOT
 
 NAMES = Path(__file__).with_name("public_names.txt")
@@ -58,9 +59,15 @@ def test_the_stub_is_current():
     assert done.returncode == 0, "run scripts/stubs"
 
 
-def test_the_manual_shows_the_nginx_application():
-    application = (FIXTURES / "apps-python" / "nginx.py").read_text()
-    assert application in (ROOT / "edgek" / "docs" / "manifests.md").read_text()
+def test_the_manuals_application_renders_and_refuses_as_the_page_shows(tmp_path, capsys):
+    page = (ROOT / "edgek" / "docs" / "manifests.md").read_text()
+    (application,) = re.findall(r"^```python\n(.*?)^```", page, re.M | re.S)
+    (tmp_path / "notes.py").write_text(application)
+    render = ["render", "-f", str(tmp_path / "notes.py"), "--set"]
+    assert run([*render, "size=5Gi"]) == 0
+    assert "storage: 5Gi" in capsys.readouterr().out
+    assert run([*render, "size=big"]) == 1
+    assert f"```text\n{capsys.readouterr().err}```" in page
 
 
 def test_mypy_accepts_the_examples_and_finds_each_mistake(tmp_path):
