@@ -41,7 +41,7 @@ HOME = "/media/owner"
 GUIDES = {
     "updates": (),
     "data": ("Read it without edgek", "A backup file", "Snapshots"),
-    "recovery": ("One claim", "Moving projects and volumes"),
+    "recovery": ("A project whose data is gone", "One claim", "Moving projects and volumes"),
 }
 # It needs SSH and an installer. installed/test_replace.py runs it, with other names.
 NEED_AN_INSTALLATION = {"edgek node add pi@shed --replace cellar"}
