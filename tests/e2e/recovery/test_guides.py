@@ -213,9 +213,9 @@ def update(owner: Owner) -> None:
     owner.has(4, "second")
     owner.follow("edgek update -n blog app --accept")
 
-    owner.follow("edgek data -n blog --leave-out ./data/library")
+    owner.type("edgek data -n blog --leave-out ./data/library")
     assert "data/library" in owner.run("edgek data -n blog")
-    owner.follow("edgek data -n blog --include ./data/library")
+    owner.type("edgek data -n blog --include ./data/library")
     owner.follow("edgek project snapshot blog")
 
 
