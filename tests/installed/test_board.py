@@ -1,6 +1,7 @@
-"""The README on hosts with half a core, 1 GB and a slow disk. The tests run in order.
+"""The seven steps of docs/compose.md and a sweep, on hosts with half a core, 1 GB and a slow disk.
 
-The README's project also holds a photo library and a PostgreSQL that pgbench keeps busy.
+The tests run in order.
+The sample project also holds a photo library and a PostgreSQL that pgbench keeps busy.
 EDGEK_PHOTOS and EDGEK_DATABASE_MB make them smaller. With `-s`, each command's time is printed,
 and how long the notes were not served during the undo and the failover.
 """
@@ -23,8 +24,7 @@ import pytest
 from edgek.client.failure import Failure
 from edgek.host.install import sample
 from edgek.host.install.system import VENV
-from tests.installed.harness import board, cache, reader
-from tests.installed.harness import readme_project as readme
+from tests.installed.harness import board, cache, reader, seven_steps
 from tests.installed.harness.first_install import APT, assert_serves
 from tests.installed.harness.host import Host
 from tests.installed.harness.tours import INSTALL, Step, tours
@@ -38,7 +38,7 @@ PHOTOS = int(os.environ.get("EDGEK_PHOTOS", "200000"))
 DATABASE_MB = int(os.environ.get("EDGEK_DATABASE_MB", "500"))
 SCALE = DATABASE_MB // 15 + 1  # Each unit of pgbench's scale takes 15 MB.
 COMPLETIONS = 40
-LIBRARY = f"{readme.DATA}/library"
+LIBRARY = f"{seven_steps.DATA}/library"
 BACKUPS = "/mnt/backups"
 SERVICES = """
   db:
@@ -91,7 +91,7 @@ def outage_printed(host: Host):
     visitor.start()
     try:
         yield
-        until(lambda: readme.page(host), "the notes are served", PATIENCE_S)
+        until(lambda: seven_steps.page(host), "the notes are served", PATIENCE_S)
     finally:
         ended.set()
         visitor.join()
@@ -129,7 +129,7 @@ def ask(host: Host, query: str) -> str:
 
 def assert_has_the_project(host: Host) -> None:
     """The notes are served, the library is whole, and the database is consistent and in use."""
-    readme.assert_has_the_notes(host)
+    seven_steps.assert_has_the_notes(host)
     count = f"find {LIBRARY}/thumbs -type f -size {photos.THUMBNAIL_BYTES}c | wc -l"
     assert int(host.run(count, timeout_s=PATIENCE_S)) == PHOTOS
     for path in map(photos.thumbnail, range(0, PHOTOS, 100)):
@@ -193,12 +193,12 @@ def test_a_second_board_joins_while_the_first_is_busy(cellar, attic):
 def test_the_project_starts(cellar, attic):
     with cache.postgres().open("rb") as archive:
         cache.sh(*cellar.command("edgek", "image", "import", "-"), stdin=archive)
-    (start,) = readme.steps(readme.START)
+    (start,) = seven_steps.steps(seven_steps.START)
     copy, _, up = start.command.rpartition(" && ")
     type_in(cellar, copy, "mv ~/library data")
     cellar.run("cat >> /home/pi/notes/compose.yaml", SERVICES)
     type_in(cellar, up, f"sudo {IN_DATABASE} pgbench -U postgres -iq -I dtGp -s {SCALE} postgres")
-    cellar.path(f"{readme.DATA}/photo").write_bytes(readme.PHOTO)
+    cellar.path(f"{seven_steps.DATA}/photo").write_bytes(seven_steps.PHOTO)
     assert int(ask(cellar, "select pg_database_size('postgres')")) >= DATABASE_MB * 10**6
     assert_has_the_project(cellar)
     assert_is_unharmed(cellar)
@@ -206,24 +206,24 @@ def test_the_project_starts(cellar, attic):
 
 
 def test_an_upgrade_is_undone(cellar, attic):
-    old_version = readme.running_version(cellar)
-    type_in(cellar, *readme.steps(readme.UPGRADE))
-    assert readme.running_version(cellar) == "2" != old_version
+    old_version = seven_steps.running_version(cellar)
+    type_in(cellar, *seven_steps.steps(seven_steps.UPGRADE))
+    assert seven_steps.running_version(cellar) == "2" != old_version
     with outage_printed(cellar):
-        type_in(cellar, *readme.steps(readme.UNDO))
-    assert readme.running_version(cellar) == old_version
+        type_in(cellar, *seven_steps.steps(seven_steps.UNDO))
+    assert seven_steps.running_version(cellar) == old_version
     assert_has_the_project(cellar)
     assert_is_unharmed(cellar)
     assert_is_unharmed(attic)
 
 
 def test_a_backup_mends_a_mistake(cellar, attic, kit):
-    """Both hosts must reach the backups, so the README's folder is named by SFTP."""
+    """Both hosts must reach the backups, so the guide's folder is named by SFTP."""
     attic.run(f"install -d -o pi {BACKUPS}")
-    (protecting,) = readme.steps(readme.PROTECT)
+    (protecting,) = seven_steps.steps(seven_steps.PROTECT)
     type_in(cellar, protecting.command.replace(BACKUPS, f"sftp:pi@{attic.address}:{BACKUPS}"))
-    shutil.copy(cellar.path(readme.KIT), kit)
-    type_in(cellar, *readme.steps(readme.MISTAKE))
+    shutil.copy(cellar.path(seven_steps.KIT), kit)
+    type_in(cellar, *seven_steps.steps(seven_steps.MISTAKE))
     assert_has_the_project(cellar)
     assert_is_unharmed(cellar)
     assert_is_unharmed(attic)
@@ -246,7 +246,7 @@ def test_a_sweep_brings_its_results(cellar, attic):
 
 
 def test_the_project_fails_over(cellar, attic):
-    protecting, failing_over = readme.steps(readme.REPLICAS)
+    protecting, failing_over = seven_steps.steps(seven_steps.REPLICAS)
     type_in(cellar, protecting)  # It asks whether this project may have a long freeze.
     assert_is_unharmed(cellar)
     assert_is_unharmed(attic)
@@ -264,8 +264,8 @@ def test_the_kit_brings_the_project_to_a_new_board(cellar, attic, kit, boot):
     attic.run("edgek uninstall", timeout_s=PATIENCE_S)  # From now on, it only holds the backups.
     new = installed(boot, "new")
     watch_members(new)
-    shutil.copy(kit, new.path(readme.KIT))
-    type_in(new, *readme.steps(readme.LOSS))
+    shutil.copy(kit, new.path(seven_steps.KIT))
+    type_in(new, *seven_steps.steps(seven_steps.LOSS))
     assert_has_the_project(new)
     settle(new)
     assert_is_unharmed(new)

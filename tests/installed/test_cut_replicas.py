@@ -14,7 +14,7 @@ import pytest
 from tests.installed.harness.cache import sh
 from tests.installed.harness.cuts import VOLUMES, Cutter, Project, files_in, needs_disks
 from tests.installed.harness.host import PATIENCE_S, Host
-from tests.installed.harness.readme_project import new_host
+from tests.installed.harness.seven_steps import new_host
 from tests.simulation.seeds import seeds
 from tests.support.polling import until, until_equal
 from tests.support.storage import disks

@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from tests.installed.harness.cuts import VOLUMES, Cutter, Files, Project, needs_disks
-from tests.installed.harness.readme_project import needs_restic, new_host
+from tests.installed.harness.seven_steps import needs_restic, new_host
 from tests.simulation.seeds import seeds
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), needs_disks]

@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.installed.harness import cache, differences, environments
+from tests.installed.harness import cache, differences, environments, seven_steps
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.installed.harness.reader import follow, on_a_terminal, type_in
 from tests.installed.harness.tours import (
@@ -82,7 +82,10 @@ def test_the_tour_of_a_project(first):
     # A rig's /root is on an overlay, whose ids few kernels can map for a grant.
     first.run("useradd -m -s /bin/bash -G edgek pi; chmod 700 /home/pi")
     first.run("echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
+    (start,) = seven_steps.steps(seven_steps.START)
     try:
+        on_a_terminal(first, Step("", start.command.replace("sudo ", "")))  # pi is in the group.
+        assert seven_steps.page(first) == seven_steps.NOTES
         for step in tours()[PROJECT]:
             on_a_terminal(first, step)
     finally:
@@ -221,6 +224,8 @@ def test_what_kubernetes_lacks(checkout):
         assert bool(done.returncode) == bool(step.shown), said  # Only failures are shown.
         for line in step.shown:
             assert re.search(".*".join(map(re.escape, line.split("…"))), said), said
+        if "--since" in step.command:
+            assert re.search(r"root (changed|rolled back) .*hello", said), said
         if "ten workers start" in step.line:
             until(
                 lambda: checkout.get("deploy workers")["spec"]["replicas"] == 10, "ten", PATIENCE_S

@@ -6,7 +6,7 @@ The tests share their host, and each needs those before it.
 import pytest
 
 from tests.installed.harness import library
-from tests.installed.harness.readme_project import needs_restic
+from tests.installed.harness.seven_steps import needs_restic
 
 pytestmark = [pytest.mark.long]
 

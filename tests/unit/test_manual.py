@@ -83,12 +83,25 @@ def test_the_readme_lists_every_topic_once():
     )
 
 
+def figures_in_first_table(page):
+    """Map each measure and engine to its figure, without versions and processor times."""
+    table = re.search(r"^\| Measure \|.*\n(?:\|.*\n)+", page, re.M)[0]
+    (_, *engines), _, *rows = (line.split("|")[1:-1] for line in table.splitlines())
+    return {
+        (measure.strip(), engine.split()[0]): cell.partition("(")[0].strip()
+        for measure, *cells in rows
+        for engine, cell in zip(engines, cells, strict=True)
+    }
+
+
 def test_the_readme_has_only_figures_that_were_measured():
-    section = (ROOT / "README.md").read_text().partition("\n## Figures and limits\n")[2]
-    figures = re.findall(r"\d[\d.,]* (?:s|MB|kB|%)(?!\w)", section)
-    measured = (ROOT / "edgek" / "docs" / "performance.md").read_text()
-    assert figures
-    assert [figure for figure in figures if f" {figure} |" not in measured] == []
+    readme = (ROOT / "README.md").read_text()
+    performance = (ROOT / "edgek" / "docs" / "performance.md").read_text()
+    shown, measured = figures_in_first_table(readme), figures_in_first_table(performance)
+    assert shown
+    assert shown == {cell: measured.get(cell) for cell in shown}
+    in_prose = re.findall(r"\d[\d.,]* (?:s|MB|kB|%)(?!\w)", readme)
+    assert [figure for figure in in_prose if f" {figure} |" not in performance] == []
 
 
 def test_the_page_on_the_command_lists_the_verbs_in_the_order_of_its_help():

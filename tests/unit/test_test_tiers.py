@@ -169,7 +169,7 @@ def test_every_file_is_in_exactly_one_stage_of_ci(monkeypatch):
     assert sorted(listed) == sorted(every)
 
 
-def test_each_journey_of_the_readme_has_a_story():
+def test_each_journey_has_a_story():
     files = [file for file in ROOT.glob("tests/installed/*.py") if "mark.story" in file.read_text()]
     command = [sys.executable, "-c", LIST_STORIES, "--collect-only", "-qq", "-mnot long", *files]
     listed = subprocess.check_output(command, cwd=ROOT, text=True)

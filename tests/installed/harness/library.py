@@ -1,4 +1,4 @@
-"""A photo library on rigs, the README's commands for its data, and the walks that those make."""
+"""A photo library on rigs, the Compose guide's commands for its data, and the walks that those make."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ QUICKSTART = README, "Run it and test it"
 THREE_WAYS = README, "Three ways to use it"
 SECOND_HOST = README, "Add a host"  # in test_bare.py
 BEYOND_KUBERNETES = README, "What it has that Kubernetes lacks"
-OWNER = README, "For Compose projects"  # in test_readme_project.py
+SEVEN_STEPS = DOCS / "compose.md", "Seven steps with a sample"  # in test_seven_steps.py
 PROJECT = DOCS / "tour.md", "A Compose project"
 ONE_HOST = DOCS / "tour.md", "Kubernetes manifests"
 WORKERS = (
@@ -26,7 +26,7 @@ WORKERS = (
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
 CLUSTER = DOCS / "dev/test-hosts.md", "Three hosts on one machine"
-TOURS = {QUICKSTART, THREE_WAYS, SECOND_HOST, BEYOND_KUBERNETES, OWNER}
+TOURS = {QUICKSTART, THREE_WAYS, SECOND_HOST, BEYOND_KUBERNETES, SEVEN_STEPS}
 TOURS |= {INSTALL, WHEEL, PROJECT, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
 
 
@@ -35,7 +35,7 @@ class Step:
     prompt: str  # the host's name, where there are several
     line: str
     shown: list[str] = field(default_factory=list)  # the output that the page shows
-    number: int = 0  # that of the last title above it, such as "# 2. Upgrade it."
+    number: int = 0  # that of its subheading, such as "### 2. Upgrade it"
 
     @property
     def command(self) -> str:
@@ -43,20 +43,22 @@ class Step:
 
 
 def tours() -> dict[tuple[Path, str], list[Step]]:
-    """The steps of all console blocks on the pages with tours, by page and heading."""
+    """The steps of all console blocks on the pages with tours, by page and heading.
+
+    A numbered subheading continues the tour of the heading above it."""
     found: dict[tuple[Path, str], list[Step]] = {}
-    heading = ""
-    parts = r"^#+ ([^\n]+)|^```(\w*)\n(.*?)^```"
+    heading, number = "", 0
+    parts = r"^(#+ [^\n]+)|^```(\w*)\n(.*?)^```"
     for page in {page for page, _ in TOURS}:
         for title, language, block in re.findall(parts, page.read_text(), re.M | re.S):
-            heading = title or heading
-            number = 0
+            if numbered := re.match(r"### (\d)\. ", title):
+                number = int(numbered[1])
+            elif title:
+                heading, number = title.lstrip("# "), 0
             for line in block.splitlines() if language == "console" else ():
                 if typed := re.fullmatch(r"(\w*)\$ +(.*)", line):
                     step = Step(*typed.groups(), number=number)
                     found.setdefault((page, heading), []).append(step)
-                elif numbered := re.match(r"# (\d)\. ", line):
-                    number = int(numbered[1])
-                else:
+                elif not re.match(r"# \d\. ", line):  # Such a line is a comment.
                     found[page, heading][-1].shown.append(line)
     return found

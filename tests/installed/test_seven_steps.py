@@ -1,4 +1,4 @@
-"""The README's steps for a Compose project, typed as printed by an owner who has sudo.
+"""The seven steps of docs/compose.md, typed as printed by an owner who has sudo.
 
 The tests share their hosts, and each can also run alone.
 """
@@ -9,7 +9,7 @@ import pytest
 
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.installed.harness.reader import TIMEOUT_S, on_a_terminal, try_on_a_terminal
-from tests.installed.harness.readme_project import (
+from tests.installed.harness.seven_steps import (
     DATA,
     KIT,
     LOSS,
@@ -29,7 +29,7 @@ from tests.installed.harness.readme_project import (
     start_the_project,
     steps,
 )
-from tests.installed.harness.tours import OWNER, Step, tours
+from tests.installed.harness.tours import SEVEN_STEPS, Step, tours
 from tests.support.polling import until, until_equal
 
 
@@ -46,7 +46,7 @@ def cellar(boot) -> Host:
 
 
 def test_every_step_has_a_story():
-    assert {step.number for step in tours()[OWNER]} == set(range(START, REPLICAS + 1))
+    assert {step.number for step in tours()[SEVEN_STEPS]} == set(range(START, REPLICAS + 1))
 
 
 @pytest.mark.story("upgrade and undo")

@@ -1,4 +1,4 @@
-"""Types the README's steps for a Compose project, and checks the sample's data."""
+"""Types the seven steps of docs/compose.md, and checks the sample's data."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ import pytest
 from tests.installed.harness import environments
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.installed.harness.reader import on_a_terminal
-from tests.installed.harness.tours import OWNER, Step, tours
+from tests.installed.harness.tours import SEVEN_STEPS, Step, tours
 from tests.support.polling import until_equal
 
-START, UPGRADE, UNDO, PROTECT, MISTAKE, LOSS, REPLICAS = range(1, 8)  # the README's numbers
+START, UPGRADE, UNDO, PROTECT, MISTAKE, LOSS, REPLICAS = range(1, 8)  # the page's numbers
 DATA = "/home/pi/notes/data"
 KIT = "/home/pi/edgek-kit-offsite.txt"
 NOTES = "Buy milk.\n"
@@ -24,7 +24,7 @@ needs_restic = pytest.mark.skipif(not shutil.which("restic"), reason="needs rest
 
 
 def steps(number: int) -> list[Step]:
-    return [step for step in tours()[OWNER] if step.number == number]
+    return [step for step in tours()[SEVEN_STEPS] if step.number == number]
 
 
 def follow(host: Host, number: int) -> None:
