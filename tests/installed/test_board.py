@@ -1,9 +1,8 @@
 """The seven steps of docs/compose.md and a sweep, on hosts with half a core, 1 GB and a slow disk.
 
-The tests run in order.
 The sample project also holds a photo library and a PostgreSQL that pgbench keeps busy.
-EDGEK_PHOTOS and EDGEK_DATABASE_MB make them smaller. With `-s`, each command's time is printed,
-and how long the notes were not served during the undo and the failover.
+EDGEK_PHOTOS and EDGEK_DATABASE_MB make them smaller. The tests run in order. With `-s`, each
+command's time is printed, and how long the notes were not served during the undo and the failover.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A photo library on rigs, the Compose guide's commands for its data, and the walks that those make."""
+"""A photo library on rigs, the seven steps' commands for its data, and their walks."""
 
 from __future__ import annotations
 
