@@ -89,7 +89,7 @@ def _require_dead(client: Client, new: NewHost, member: Doc | None) -> None:
         if new.earlier is None and not _has_left_something(client, old):
             raise Failure(f"there is no node {old}", "`edgek members` lists them")
     elif member["witness"]:
-        raise Failure(f"{old} is a witness", "see `edgek help failures` for setting one up")
+        raise Failure(f"{old} is a witness", "see `edgek help clusters` for setting one up")
     elif member["state"] not in ("dead", "unheard"):
         projects = failovers.inventory(client, old)["projects"]
         steps = [
