@@ -7,7 +7,8 @@ it has no ready endpoint, it is in one of three states:
     WAKING   a pod is on its way, or a connection was reported within the last second
     NONE     no pod became ready within WAKE_LIMIT_S, so connections are refused
 
-Each node keeps its own clocks, in memory.
+Each node keeps its own clocks, in memory. The waiting clients reach the first pod together, so its
+listen backlog must hold them all.
 """
 
 from __future__ import annotations
