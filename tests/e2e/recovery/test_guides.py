@@ -202,12 +202,14 @@ def update(owner: Owner) -> None:
     owner.follow("edgek update")
     owner.follow("edgek update -n blog", code=1)
     owner.has(2, "second")
-    owner.follow("edgek project dismiss blog")
+    owner.type("edgek project dismiss blog")
 
     owner.laptop.images.publish(GOOD, "latest")
     owner.follow("edgek update --all")
     owner.write("third")
     owner.follow("edgek project restore blog --before-update")
+    owner.has(2, "second")
+    owner.follow("edgek compose up -d --no-retry")
     owner.has(2, "second")
     owner.follow("edgek compose up -d --retry")
     owner.has(4, "second")
@@ -217,6 +219,7 @@ def update(owner: Owner) -> None:
     assert "data/library" in owner.run("edgek data -n blog")
     owner.type("edgek data -n blog --include ./data/library")
     owner.follow("edgek project snapshot blog")
+    owner.follow("edgek project history blog")
 
 
 def protect(owner: Owner) -> None:
@@ -245,7 +248,7 @@ def fail_over(owner: Owner) -> None:
     until(lambda: advice in owner.run("edgek status"), "status names the command", 120)
     owner.follow(advice)
     owner.has(4, "second")
-    owner.follow("edgek project dismiss blog")
+    owner.type("edgek project dismiss blog")
 
 
 def start_again(owner: Owner) -> None:
