@@ -129,11 +129,18 @@ def state_of_project(project: Project, now: float) -> Sliced[str]:
     intended = state.of_project(states)
     if intended != state.RUNNING:
         return intended
-    away = project.snapshot.presence.away
-    if away and (hosts := _hosts(project)) and all(host in away for host in hosts):
+    if _are_all_hosts_away(project):
         return UNREACHABLE
     stages |= starts.stages(project.name, project.snapshot, now)
     return next((word for stage, word in _NOT_RUNNING.items() if stage in stages), intended)
+
+
+def _are_all_hosts_away(project: Project) -> bool:
+    away = project.snapshot.presence.away
+    if not away:
+        return False
+    hosts = _hosts(project)
+    return bool(hosts) and all(host in away for host in hosts)
 
 
 def _stage_of_manifest(

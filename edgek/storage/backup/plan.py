@@ -151,6 +151,22 @@ def make(
             had = folders.target(docs, created[key]["metadata"]["annotations"][pv.NODE], path, {})
             created[key] = _annotated(created[key], {pv.GRANT_AT: str(had.top)})
         _place_volume(plan, created, key, node, key.name in with_data, directory, token)
+    _mark_restored(plan, created, chosen, with_data, now)
+    _note_waiting(plan, created, docs, node, existing)
+    for doc in created.values():
+        is_new = bool(namespace) or doc in plan.filled.values()
+        plan.writes.append(_creation(doc, keys, now, is_new=is_new))
+    return plan
+
+
+def _mark_restored(
+    plan: Plan,
+    created: dict[ObjectKey, Document],
+    chosen: Mapping[ObjectKey, Document],
+    with_data: Collection[str],
+    now: float,
+) -> None:
+    """Record on replicas and claims where they come from, and suspend schedules and sources."""
     for key, doc in created.items():
         if key.kind == VolumeReplica.KIND:
             doc["metadata"]["annotations"][RESTORED] = _epoch_of(doc, created)
@@ -164,11 +180,6 @@ def make(
             plan.notes.append(
                 f"{key} is suspended; to resume it: {command('patch', key, *_RESUME)}"
             )
-    _note_waiting(plan, created, docs, node, existing)
-    for doc in created.values():
-        is_new = bool(namespace) or doc in plan.filled.values()
-        plan.writes.append(_creation(doc, keys, now, is_new=is_new))
-    return plan
 
 
 def _creation(doc: Document, keys: Mapping[str, ObjectKey], now: float, *, is_new: bool) -> Create:

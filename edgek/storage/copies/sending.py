@@ -82,21 +82,9 @@ class Sending:
             what = f"copy {claim_title(*claim.key[1:], self._context.snapshot)} to host {node}"
         if (node, valid_name(name)) in self._sending:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
-        offer: dict[str, Any] = {
-            "name": name,
-            "claim_uid": volume.claim_uid(),
-            "epoch": volume.epoch(),
-            "class": claims.volume_class(volume, self._context.snapshot),
-            "pauses": pause is not None,
-            "verify": verify,
-            "moved": volume.metadata.annotations.get(MOVED, ""),
-            "version": wire.VERSION,
-        }
-        if folder:
-            offer["folder"] = folder
-        if stage:
-            offer |= {"point": stage.point, "spec": stage.spec}
-            offer["skips_unchanged"] = stage.skips_unchanged
+        offer = self._offer(
+            volume, name, pauses=pause is not None, verify=verify, folder=folder, stage=stage
+        )
         local = node == self._me
         node_pacer = pacing.Pacer() if local else pacing.of_node(self._context.config)
         pacer = node_pacer.limited(bytes_per_s)
@@ -124,6 +112,34 @@ class Sending:
                     return copy
         finally:
             self._sending.remove((node, name))
+
+    def _offer(
+        self,
+        volume: PersistentVolume,
+        name: str,
+        *,
+        pauses: bool,
+        verify: bool,
+        folder: str,
+        stage: Stage | None,
+    ) -> dict[str, Any]:
+        """Return the message that describes the copy to its receiver."""
+        offer: dict[str, Any] = {
+            "name": name,
+            "claim_uid": volume.claim_uid(),
+            "epoch": volume.epoch(),
+            "class": claims.volume_class(volume, self._context.snapshot),
+            "pauses": pauses,
+            "verify": verify,
+            "moved": volume.metadata.annotations.get(MOVED, ""),
+            "version": wire.VERSION,
+        }
+        if folder:
+            offer["folder"] = folder
+        if stage:
+            offer |= {"point": stage.point, "spec": stage.spec}
+            offer["skips_unchanged"] = stage.skips_unchanged
+        return offer
 
     async def _check_source(self, volume: PersistentVolume) -> None:
         """Raise Unavailable if a volume was taken away or rewound while it was being copied."""

@@ -66,7 +66,9 @@ def require_replaced(pod: Doc, inputs: Sequence[Inputs]) -> None:
     mounts = pod["containers"][0].get("volumeMounts", [])
     old = {posixpath.normpath(it["mountPath"]) for it in mounts if it["name"] in names}
     given = {it.mount_path for it in inputs}
-    if (new := sorted(given - old)) and (kept := sorted(old - given)):
+    new = sorted(given - old)
+    kept = sorted(old - given)
+    if new and kept:
         message = f"--inputs: the Job has its inputs in {', '.join(kept)}, not in {new[0]}"
         raise Failure(message, f"use SRC={kept[0]}; to add a folder, give the Job's own ones too")
 
