@@ -18,7 +18,7 @@ from edgek.cli.output import reports
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import warn_of_silent
 from edgek.client import caller
-from edgek.client.console import Choice, Question, decide, require_consent
+from edgek.client.console import Choice, Console, Question, decide, require_consent
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.routes.volumes import FilesAddress, catalogue
@@ -82,6 +82,8 @@ def recover(
     if not source:
         return
     chosen = None if source == EMPTY else _choose(listing, source, node)
+    if chosen and source == chosen["kind"]:
+        _require_chosen(chosen, place, terminal, yes=yes)
     if chosen and chosen.get("failedUpdate"):
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
         require_consent(terminal, yes=yes)
@@ -113,6 +115,19 @@ def recover(
             f"the data is not in place yet, and the claim's pods wait: {escaped(done['stalled'])}",
             f"the agent keeps trying; see: edgek why pvc/{place.name} -n {place.namespace}",
         )
+
+
+def _require_chosen(copy: ListedCopy, place: FilesAddress, console: Console, *, yes: bool) -> None:
+    """Raise Undecided if the copy that a kind stands for is in doubt, unless a person takes it."""
+    standing = STANDINGS.get(copy.get("standing", ""))
+    if standing is None:
+        return
+    fact = f"The copy {copy['id']} is marked as {standing.label}, because {standing.meaning}."
+    command = caller.current.again("--from", copy["id"], without=["--from"])
+    take = Choice("1", "go on from that copy", command)
+    listing = caller.current.other("volume", "recover", f"{place.namespace}/{place.name}")
+    otherwise = f"choose another copy that `{listing}` lists"
+    decide(console, Question([fact], [take], otherwise), yes=yes, dry_run=False)
 
 
 def _named(copy: ListedCopy) -> str:

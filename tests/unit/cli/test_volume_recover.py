@@ -4,6 +4,7 @@ import click
 import pytest
 
 from edgek.cli.volumes import recover
+from edgek.client.console import Undecided
 from edgek.client.failure import Failure
 from tests.support.storage.copy_answers import catalogue, listed_copy, recovery
 
@@ -54,3 +55,29 @@ def test_the_problem_of_a_copy_names_its_host():
 def test_a_host_that_did_not_answer_is_named_once_in_its_note():
     item = listed_copy("bound-1", reachable=False)
     assert "\nbound-1: node attic did not answer\n" in recover._table([item])
+
+
+@pytest.mark.parametrize("kind", ["replica", "snapshot", "backup"])
+@pytest.mark.parametrize("yes", [[], ["--yes"]])
+def test_a_lone_doubtful_copy_is_taken_only_by_its_name(monkeypatch, kind, yes):
+    item = listed_copy(f"{kind}-1", standing="Doubtful")
+    taken = []
+
+    def run(*_, **query):
+        taken.append(query["from"])
+        return recovery(item)
+
+    monkeypatch.setattr(recover, "_listing", lambda *_: catalogue([item]))
+    monkeypatch.setattr(recover.snapshots, "run", run)
+
+    def recover_from(source):
+        recover.recover.main(["data", "--from", source, *yes], standalone_mode=False)
+
+    with pytest.raises(Undecided, match="marked as doubtful") as refusal:
+        recover_from(kind)
+    assert f"--from {kind}-1" in refusal.value.hint
+    assert taken == []
+    recover_from(f"{kind}-1")
+    item["standing"] = "Good"
+    recover_from(kind)
+    assert taken == [f"{kind}-1"] * 2
