@@ -195,6 +195,13 @@ def has_claims(workload: Workload) -> bool:
     return own or any(source and not source.read_only for source in sources)
 
 
+def stops_first(workload: Workload) -> bool:
+    """Return whether a claim's old pod stops before its new one starts, as a snapshot needs."""
+    strategy = workload.spec.strategy if isinstance(workload, Deployment) else None
+    recreates = strategy is not None and strategy.type == "Recreate"
+    return isinstance(workload, StatefulSet) or recreates
+
+
 def pods_of(workload: Workload, snapshot: Snapshot) -> Pods:
     """Return the pods of the workload's template, and its other pods."""
     new: list[Pod] = []
@@ -222,10 +229,7 @@ def _begin(
         new = evolve(new, first=last.first, was_ready=last.was_ready)
     else:
         untouched = not any(map(podstate.is_active, pods_of(workload, snapshot).new))
-    strategy = workload.spec.strategy if isinstance(workload, Deployment) else None
-    recreates = strategy is not None and strategy.type == "Recreate"
-    stops = isinstance(workload, StatefulSet) or recreates
-    data = has_claims(workload) and rule.data == RESTORE and stops and untouched
+    data = has_claims(workload) and rule.data == RESTORE and stops_first(workload) and untouched
     if has_claims(workload) and not data and rule.data != KEEP:
         return new
     return evolve(new, good=good, data=data)

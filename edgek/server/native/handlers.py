@@ -19,7 +19,9 @@ from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.decoding.decode import tidy
 from edgek.api.files.documents import ERRORS_MAX
 from edgek.api.kinds.restorepoint import ProjectHistory
-from edgek.api.meta import ObjectKey
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS, Kind
 from edgek.api.stored import project_record
 from edgek.api.workload import WORKLOADS, Workload
@@ -107,7 +109,7 @@ async def _apply(context: Context, request: Request) -> Reply:
             raise
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
-    warnings = [*batch.warnings]
+    warnings = [*batch.warnings, *_rollback_warnings(context, items)]
     versions = await _versions(context, items, body)
     first = versions.retry() if versions and body.get("retry") is True else []
     if versions and body.get("takeImages"):
@@ -172,11 +174,27 @@ async def _versions(context: Context, items: list[_Item], body: dict[str, Any]) 
     await caught_up(context)
     services = []
     for item in workloads:
-        stored = item._replace(old=context.store.get(item.key))
-        service = codec.structure_lenient(_previewed(context, stored)["after"])
+        service = _as_applied(context, item)
         assert isinstance(service, Workload)
         services.append(service)
     return Versions(services, context.cache.snapshot, context.config.node_name)
+
+
+def _rollback_warnings(context: Context, items: list[_Item]) -> list[str]:
+    """Return the warnings about rollbacks that the applied workloads and policies will not get."""
+    relevant = [it for it in items if it.key.kind in (*WORKLOADS, WorkloadPolicy.KIND)]
+    stored = (context.cache.snapshot.has(WorkloadPolicy, it.key.namespace) for it in relevant)
+    if not (any(it.key.kind == WorkloadPolicy.KIND for it in relevant) or any(stored)):
+        return []
+    from edgek.server.native import apply_rollbacks
+
+    written = [it for it in relevant if COMPOSE_PROJECT not in it.doc["metadata"].get("labels", {})]
+    return list(apply_rollbacks.warnings(context, [_as_applied(context, it) for it in written]))
+
+
+def _as_applied(context: Context, item: _Item) -> Object:
+    stored = item._replace(old=context.store.get(item.key))
+    return codec.structure_lenient(_previewed(context, stored)["after"])
 
 
 def _add_next_images(preview: dict[str, Any], records: dict[str, str]) -> None:
