@@ -21,15 +21,16 @@ from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.images import build_proxy, cache_labels
 from edgek.cli.compose.images import pull as pulling
+from edgek.cli.output.formats import warn
 from edgek.client.failure import Failure, tolerating
 
 if TYPE_CHECKING:
     from edgek.projects.compose.project import Project
 
 _BY_HAND = "build the image yourself, and run `edgek image push NAME`"
-_USED_KEYS = ("context", "dockerfile", "dockerfile_inline", "args", "target", "labels")
+_USED_KEYS = ("context", "dockerfile", "dockerfile_inline", "args", "target", "labels", "tags")
 _SWITCH_KEYS = ("no_cache", "pull")
-_IGNORED_KEYS = ("cache_from", "cache_to", "tags", "platforms", "provenance", "sbom", "isolation")
+_IGNORED_KEYS = ("cache_from", "cache_to", "platforms", "provenance", "sbom", "isolation")
 _REMOTE = re.compile(r"(https?|git|ssh)://|git@")
 # In the builder's environment, these names would decide what it runs or loads on the host.
 _STEERS_BUILDER = re.compile(
@@ -95,8 +96,8 @@ def build(
     It needs an administrator, and builds for this machine's processor. Without `image`, the name is
     PROJECT-SERVICE.
 
-    `build` may have context, dockerfile, dockerfile_inline, args, target, labels, no_cache and
-    pull. Caches, tags, platforms and attestations are ignored, and other keys are refused. If the
+    `build` may have context, dockerfile, dockerfile_inline, args, target, labels, tags, no_cache
+    and pull. Caches, platforms and attestations are ignored, and other keys are refused. If the
     context is a URL, add --no-cache after you change an argument, since Podman would miss that.
     """
     context.is_quiet = context.is_quiet or quiet
@@ -166,6 +167,13 @@ def build_services(
     from edgek.cli.host.image import push_from
 
     sources = {name: _sources(context, project, name) for name in names}
+    images = dict.fromkeys(image for name in names for image in _tags_of(project, name))
+    for name in names:
+        if project.builds[name].get("platforms"):
+            warn(
+                f"build {name}: `platforms` has no effect, and the image is for this machine's "
+                f"processor; for another, {_BY_HAND.replace('NAME', _image_of(project, name))}"
+            )
     if context.dry_run:
         for name in names:
             progress.report(context, name, "Built")
@@ -176,7 +184,7 @@ def build_services(
     for name in names:
         progress.report(context, name, "Building")
         _run_builder(tool, project, name, sources[name], settings, proxy)
-    for image in dict.fromkeys(_image_of(project, name) for name in names):
+    for image in images:
         progress.report(context, image, "Importing", kind="Image")
         push_from(tool, image)
     for name in names:
@@ -246,7 +254,7 @@ def _run_builder(
 ) -> None:
     """Build one service's image. The values of its arguments go through the environment."""
     keys = project.builds[name]
-    argv = [tool, "build", f"--tag={_image_of(project, name)}", *proxy.flags]
+    argv = [tool, "build", *(f"--tag={tag}" for tag in _tags_of(project, name)), *proxy.flags]
     arguments = _arguments(keys.get("args", {}), settings.arguments)
     if tool == "podman":
         sources = _for_podman(sources, arguments)
@@ -298,3 +306,13 @@ def _image_of(project: Project, name: str) -> str:
     from edgek.host.runtime.image_names import full
 
     return full(project.doc["services"][name]["image"])
+
+
+def _tags_of(project: Project, name: str) -> list[str]:
+    """Return the full names that a build gives its image: the service's own, and its `tags`."""
+    from edgek.host.runtime.image_names import full
+
+    tags = project.builds[name].get("tags") or []
+    if not isinstance(tags, list) or not all(tag and isinstance(tag, str) for tag in tags):
+        raise Failure(f"build {name}: `tags` is not a list of image names", "correct `build`")
+    return [_image_of(project, name), *map(full, tags)]
