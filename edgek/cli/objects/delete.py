@@ -12,11 +12,12 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
+from edgek.api.meta import ObjectKey
 from edgek.cli import options, reading
 from edgek.cli.console import Terminal
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
-from edgek.client import kinds, pods
+from edgek.client import caller, kinds, pods
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.targets import Target
@@ -102,7 +103,10 @@ def delete(
         deleting=True,
     )
     if not force:
-        unsent_results.confirm_loss(client, Terminal(), wanted, dry_run=dry_run)
+        keys = [ObjectKey(target.kind.name, where, target.name) for target, where in wanted]
+        unsent_results.confirm_loss(
+            client, Terminal(), keys, lambda _: caller.current.again("--force"), dry_run=dry_run
+        )
     body: dict[str, Any] = {"propagationPolicy": _CASCADE[cascade]}
     grace_period = 0 if force else 1 if now else grace_period
     if grace_period is not None:

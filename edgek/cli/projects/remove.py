@@ -35,6 +35,7 @@ def remove(name: str | None, namespace: str | None, yes: bool, dry_run: bool, fo
     project = naming.project(client, name, namespace)
     plan = planning.make(client, project)
     common.say(report.before(plan, planning.last_backup(client, plan, console)), form)
+    planning.confirm_loss_of_results(client, plan, console, yes=yes, dry_run=dry_run)
     if dry_run:
         common.show_result(["Nothing was changed (dry run)."], report.document(plan), form)
         return

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -15,7 +16,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import point_requests, project_record, saved_config
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.client import kinds
+from edgek.client import caller, kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
@@ -24,7 +25,7 @@ from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, is_ensured
 from edgek.controllers.claims.folder_claims import is_made_for_folder
 from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.storage import losses
-from edgek.procedures import points
+from edgek.procedures import points, unsent_results
 from edgek.procedures.kit import site
 from edgek.procedures.remove import external, grants
 from edgek.projects.membership import ONE_OFF
@@ -104,6 +105,22 @@ def last_backup(client: Client, plan: RemovalPlan, console: Console) -> str:
         own = (it for it in others if it["store"] == "backup" and not it["foreign"])
         return max((it["takenAt"] for it in own if not it["partial"]), default="")
     return ""
+
+
+def confirm_loss_of_results(
+    client: Client, plan: RemovalPlan, console: Console, *, yes: bool, dry_run: bool
+) -> None:
+    """Raise Undecided if a deleted Job's results would be discarded, unless a person agrees."""
+
+    def command(pods: Sequence[Doc]) -> str:
+        names = map(site.name_of, pods)
+        delete = caller.current.other("delete", "pod", *names, "-n", plan.project, "--force")
+        return f"{delete} && {caller.current.again()}"
+
+    deleted = [obj.key for obj in plan.going]
+    if not plan.keeps_namespace:
+        deleted.append(ObjectKey("Namespace", "", plan.project))
+    unsent_results.confirm_loss(client, console, deleted, command, yes=yes, dry_run=dry_run)
 
 
 def _recorded_files(client: Client, name: str) -> ProjectRecord:

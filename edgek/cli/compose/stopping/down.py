@@ -88,6 +88,7 @@ def take_down(
     delete_all(context.client, claims, dry_run=True)
     if claims and not _has_own_files(context, project, present):
         claims = volumes.chosen_without_files(context, claims)
+    volumes.confirm_loss_of_results(context, claims)
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
     if rmi:
@@ -150,8 +151,10 @@ def rm(
         return
     staying = [service for service in services.listed(context) if service.name not in listed]
     claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
+    claims = volumes.unused(claims, staying)
+    volumes.confirm_loss_of_results(context, claims)
     _remove(context, going, staying, None, with_one_offs=False)
-    volumes.trash(context, volumes.unused(claims, staying))
+    volumes.trash(context, claims)
 
 
 def _is_only_named(context: ComposeContext) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from edgek.api.document import Doc
+from edgek.api.meta import ObjectKey
 from edgek.api.relations.pruning import PROJECT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import ComposeContext
@@ -18,6 +19,7 @@ from edgek.cli.output.formats import warn
 from edgek.client import caller, kinds
 from edgek.client.console import Choice, Question, decide
 from edgek.client.watching import Deadline, timed_out, until
+from edgek.procedures import unsent_results
 from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
@@ -84,13 +86,30 @@ def chosen_without_files(context: ComposeContext, claims: Sequence[Doc]) -> list
     names = list(map(_name, claims))
     fact = f"without the Compose file, -v may remove external volumes: {', '.join(names)}"
     keep = Choice("k", "keep the volumes", caller.current.again(without=["--volumes"]))
-    targets = [f"pvc/{name}" for name in names]
-    targets += [f"volumereplica/{_name(doc)}" for doc in _replicas(context, names)]
-    delete = caller.current.other("delete", "-n", context.namespace, *targets)
-    remove = Choice("r", "remove them too", f"{keep.command} && {delete}")
+    remove = Choice("r", "remove them too", _in_two_steps(context, names))
     question = Question([fact], [keep, remove], "name a readable file with -f")
     choice = decide(Terminal(), question, yes=False, dry_run=context.dry_run)
     return list(claims) if choice == remove else []
+
+
+def confirm_loss_of_results(context: ComposeContext, claims: Sequence[Doc]) -> None:
+    """Raise Undecided if a Job's results are on their way to a claim, unless a person agrees."""
+    names = list(map(_name, claims))
+    unsent_results.confirm_loss(
+        context.client,
+        Terminal(),
+        [ObjectKey(CLAIM, context.namespace, name) for name in names],
+        lambda _: _in_two_steps(context, names, "--force"),
+        dry_run=context.dry_run,
+    )
+
+
+def _in_two_steps(context: ComposeContext, claims: Sequence[str], *flags: str) -> str:
+    """Return the line that repeats the command without -v, and then deletes these claims."""
+    targets = [f"pvc/{name}" for name in claims]
+    targets += [f"volumereplica/{_name(doc)}" for doc in _replicas(context, claims)]
+    delete = caller.current.other("delete", "-n", context.namespace, *targets, *flags)
+    return f"{caller.current.again(without=['--volumes'])} && {delete}"
 
 
 def _replicas(context: ComposeContext, claims: Sequence[str]) -> list[Doc]:
