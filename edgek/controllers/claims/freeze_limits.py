@@ -9,6 +9,7 @@ from typing import Any
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT_MAX
 from edgek.api.meta import ObjectKey
 from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Command, Step
 
 
 def advised_s(needed_s: float) -> int | None:
@@ -23,13 +24,15 @@ def patch(limit_s: int) -> dict[str, Any]:
     return {"spec": {"freezeLimit": f"{limit_s}s"}}
 
 
-def patch_command(key: ObjectKey, limit_s: int) -> str:
-    return str(command("patch", key, "--type=merge", "-p", json.dumps(patch(limit_s))))
+def patch_command(key: ObjectKey, limit_s: int) -> Command:
+    return command("patch", key, "--type=merge", "-p", json.dumps(patch(limit_s)))
 
 
-def remedy(key: ObjectKey, needed_s: float) -> str:
+def remedy(key: ObjectKey, needed_s: float) -> Step:
     """Return the remedy for a replica or a schedule whose freeze needs at least so long."""
     limit_s = advised_s(needed_s)
     if limit_s is None:
-        return "no limit is that long, so put the volume on a faster disk or on one with reflinks"
-    return f"to allow it, as an administrator run `{patch_command(key, limit_s)}`"
+        return Step(
+            "no limit is that long, so put the volume on a faster disk or on one with reflinks"
+        )
+    return Step("an administrator can raise the limit with", patch_command(key, limit_s))

@@ -70,7 +70,7 @@ def _question(project: str, replicas: Sequence[Doc], limit_s: int) -> Question:
         facts.append(f"Each freeze lists all files, because {unwatched}.")
     facts.append("The data that has been copied is kept in either case.")
     key = ObjectKey(VolumeReplica.KIND, project, site.name_of(replicas[0]))
-    command = freeze_limits.patch_command(key, limit_s)
+    command = str(freeze_limits.patch_command(key, limit_s))
     return Question(facts, [Choice("y", f"allow freezes of up to {limit_s} s", command)])
 
 

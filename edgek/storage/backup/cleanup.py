@@ -17,8 +17,10 @@ from edgek.api.kinds.backupschedule import REMEDY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.controllers.storage import losses
 from edgek.errors import EdgekError
+from edgek.projects import origins
 from edgek.storage.backup import projects
 from edgek.storage.backup.hosts import Hosts
 from edgek.storage.backup.run import Run, path_tag
@@ -151,10 +153,11 @@ class Cleanup:
             if freed_bytes >= WORTH_BYTES:
                 patch = json.dumps({"spec": {"keep": keep}})
                 lower = command("patch", self._reporter.schedule.key, "-p", patch)
+                step = Step("lower the schedule's keep with", lower)
                 return (
                     f"give the repository more room, or free about {binary_size(freed_bytes)} by "
                     f"deleting {count} of its {counted(len(layout.points(saved)), 'backup')} "
-                    f"for good with `{lower}`"
+                    f"for good: {origins.at_source(step, self._reporter.cache.snapshot).text()}"
                 )
         return ""
 

@@ -16,11 +16,13 @@ from attrs import evolve
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.share import normal_path
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import freeze_limits
 from edgek.controllers.storage import places
 from edgek.errors import NotFound, Unavailable
 from edgek.host.mounts.folders import REPLICAS
 from edgek.host.mounts.protected import Protected
+from edgek.projects import origins
 from edgek.storage.backup import images, projects
 from edgek.storage.backup.context import Context, Job, Progress, ProjectJob
 from edgek.storage.layout import checks
@@ -85,7 +87,7 @@ async def send(context: Context, job: Job, show: Show = _no_progress) -> str:
     work = _Work(context, schedule, job.tags, lambda _, *size: show(*size), had_files=job.filled)
     freeze = partial(local.copies.freeze, part.volume, limit_s)
     async with _volume_locks([job.volume]):
-        with _advising_limit(schedule):
+        with _advising_limit(schedule, context.cache.snapshot):
             await Sender(local, [part], work.run, freeze, limit_s).send(keeps_drafts=False)
     return part.snapshot
 
@@ -102,19 +104,20 @@ async def send_project(context: Context, job: ProjectJob, show: Progress) -> dic
     freeze = partial(local.freeze_project, job.project, limit_s)
     check = partial(projects.check, job.project, job.versions, context.cache.snapshot)
     async with _volume_locks(job.parents):
-        with _advising_limit(schedule):
+        with _advising_limit(schedule, context.cache.snapshot):
             await Sender(local, parts, work.run, freeze, limit_s, check).send(keeps_drafts=True)
     return {part.volume.key.name: part.snapshot for part in parts}
 
 
 @contextmanager
-def _advising_limit(schedule: BackupSchedule) -> Iterator[None]:
-    """Give the error of a freeze that is too long the command that allows it."""
+def _advising_limit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[None]:
+    """Give the error of a freeze that is too long the step that allows it."""
     try:
         yield
     except Unavailable as error:
         if needed_s := error.facts.get("freeze_s"):
-            error.hint = freeze_limits.remedy(schedule.key, float(needed_s))
+            step = freeze_limits.remedy(schedule.key, float(needed_s))
+            error.hint = origins.at_source(step, snapshot).text()
         raise
 
 

@@ -13,8 +13,10 @@ from typing import Any
 
 from edgek.api.duration import Duration
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import freeze_limits
 from edgek.errors import EdgekError, Unavailable
+from edgek.projects import origins
 
 
 class FreezeHistory:
@@ -33,11 +35,13 @@ def seconds(replicas: Sequence[VolumeReplica]) -> float:
     return max((replica.spec.freeze_limit or FREEZE_LIMIT).seconds for replica in replicas)
 
 
-def refusal(replicas: Sequence[VolumeReplica], needed_s: float, unwatched: str) -> Unavailable:
+def refusal(
+    replicas: Sequence[VolumeReplica], needed_s: float, unwatched: str, snapshot: Snapshot
+) -> Unavailable:
     """Return the error for a pass that does not fit. A status has no hint, so its message has the
     remedy. `unwatched` is any reason why a volume's files cannot be watched."""
     cause = f"; the files cannot be watched, because {unwatched}" if unwatched else ""
-    remedy = freeze_limits.remedy(replicas[0].key, needed_s)
+    remedy = origins.at_source(freeze_limits.remedy(replicas[0].key, needed_s), snapshot).text()
     return Unavailable(
         f"finding and copying the last changes takes {ceil(needed_s)} s, which is more than the "
         f"freezeLimit of {seconds(replicas):g} s, so nothing was frozen{cause}; {remedy}"

@@ -186,7 +186,7 @@ class Pass:
         return True
 
     def _refusal(self, needed_s: float) -> Unavailable:
-        return freeze_limit.refusal(self._replicas(), needed_s, self._unwatched)
+        return freeze_limit.refusal(self._replicas(), needed_s, self._unwatched, self._snapshot())
 
     def _replicas(self) -> list[VolumeReplica]:
         """Return the replicas as they are now, since their limit may be raised during a pass."""

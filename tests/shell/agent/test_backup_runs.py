@@ -15,6 +15,8 @@ from edgek.cluster.cache.node_liveness import EVERYBODY, Away, NodeLiveness
 from edgek.cluster.store.api import Apply, PutStatus
 from edgek.controllers.storage import losses
 from edgek.projects.updates.points import restore_plan
+from edgek.sources.filedrop import records
+from edgek.sources.filedrop.core import Applied
 from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
 from tests.support.storage.offsitekit import ONLY_ONE, bound
@@ -142,7 +144,7 @@ async def fill(it, lacks_room_for=()):
     before = it.repository.points()
     await it.apply(keep=keep, run="5", wait_s=2 * DAY)
     assert set(before) <= set(it.repository.points()), "lack of room removes nothing"
-    return json.loads(re.search("-p '(.*)'", it.verdict().remedy)[1])["spec"]["keep"]
+    return json.loads(re.search(r"{.*}", it.verdict().remedy)[0])["spec"]["keep"]
 
 
 @pytest.mark.parametrize("lacks_room_for", [(), ("check", "forget", "prune")])
@@ -153,6 +155,14 @@ async def test_the_lower_keep_that_is_advised_frees_a_full_repository(it, lacks_
     assert "free about 1000" in it.verdict().remedy
     await it.apply(keep=keep, run="5", wait_s=60)
     assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
+
+
+async def test_the_keep_of_a_schedule_from_a_file_is_lowered_in_that_file(it):
+    record = records.document("n2", Applied("site.yaml", "hash", "1", {KEY: "uid"}), "/etc/edgek")
+    await it.store.commit([Apply(records.key_of("n2", "site.yaml"), record)])
+    assert await fill(it) == ONLY_ONE | {"last": 2}
+    assert "on host n2, lower the schedule's keep in /etc/edgek/site.yaml" in it.verdict().remedy
+    assert "edgek patch" not in it.verdict().remedy
 
 
 async def test_an_index_that_was_not_written_is_rebuilt_before_anything_is_sent(it):

@@ -8,12 +8,15 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from edgek.api.codec import structure_lenient
 from edgek.api.duration import Duration
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica, VolumeReplicaSpec
-from edgek.api.meta import ObjectMeta
+from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
 from edgek.errors import Unavailable
+from edgek.sources.filedrop import records
+from edgek.sources.filedrop.core import Applied
 from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.replicas.freeze_limit import FreezeHistory
 from edgek.storage.replicas.passes import ANSWER_S, Batch, Pass
@@ -155,6 +158,18 @@ async def test_a_pass_that_cannot_fit_freezes_nothing(autojump_clock):
     project.limit = Duration.parse(json.loads(words[words.index("-p") + 1])["spec"]["freezeLimit"])
     await project.renew(freezes)
     assert project.freezes == 1
+
+
+async def test_the_limit_of_a_replica_from_a_file_is_raised_in_that_file(autojump_clock):
+    project = Project({"uploads": 145})
+    applied = Applied(
+        "blog.yaml", "hash", "1", {ObjectKey("VolumeReplica", "blog", "uploads"): "u"}
+    )
+    project.stored.put(structure_lenient(records.document("n2", applied, "/etc/edgek")))
+    with pytest.raises(Unavailable, match=r"on host n2, .* in /etc/edgek/blog\.yaml") as refusal:
+        await project.renew(FreezeHistory())
+    assert '"freezeLimit": "30s"' in refusal.value.message
+    assert "edgek patch" not in refusal.value.message
 
 
 async def test_an_overrun_is_not_repeated_and_passes_resume_when_they_fit(autojump_clock):

@@ -279,8 +279,9 @@ async def test_a_volume_that_cannot_be_listed_within_the_limit_is_not_frozen(nod
         return answer | {"differs": True, "walk_s": 40}
 
     parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
-    (schedule,) = node.context.cache.snapshot.list(BackupSchedule)
-    with pytest.raises(Unavailable) as refusal, offsite._advising_limit(schedule):
+    snapshot = node.context.cache.snapshot
+    (schedule,) = snapshot.list(BackupSchedule)
+    with pytest.raises(Unavailable) as refusal, offsite._advising_limit(schedule, snapshot):
         await Sender(node.volumes, parts, work, freeze, 30).send(keeps_drafts=True)
     assert node.freezes == 0
     *words, patch = shlex.split(refusal.value.hint.split("`")[1])
