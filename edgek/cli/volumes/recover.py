@@ -82,7 +82,7 @@ def recover(
     if not source:
         return
     chosen = None if source == EMPTY else _choose(listing, source, node)
-    if chosen and source == chosen["kind"]:
+    if chosen and source == chosen["kind"] and chosen.get("standing") == "Doubtful":
         _require_chosen(chosen, place, terminal, yes=yes)
     if chosen and chosen.get("failedUpdate"):
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
@@ -118,11 +118,8 @@ def recover(
 
 
 def _require_chosen(copy: ListedCopy, place: FilesAddress, console: Console, *, yes: bool) -> None:
-    """Raise Undecided if the copy that a kind stands for is in doubt, unless a person takes it."""
-    standing = STANDINGS.get(copy.get("standing", ""))
-    if standing is None:
-        return
-    fact = f"The copy {copy['id']} is marked as {standing.label}, because {standing.meaning}."
+    """Raise Undecided unless a person takes this doubtful copy, which only its kind has named."""
+    fact = f"The copy {copy['id']} is in doubt: {STANDINGS['Doubtful'].meaning}."
     command = caller.current.again("--from", copy["id"], without=["--from"])
     take = Choice("1", "go on from that copy", command)
     listing = caller.current.other("volume", "recover", f"{place.namespace}/{place.name}")

@@ -73,7 +73,7 @@ def test_a_lone_doubtful_copy_is_taken_only_by_its_name(monkeypatch, kind, yes):
     def recover_from(source):
         recover.recover.main(["data", "--from", source, *yes], standalone_mode=False)
 
-    with pytest.raises(Undecided, match="marked as doubtful") as refusal:
+    with pytest.raises(Undecided, match="is in doubt") as refusal:
         recover_from(kind)
     assert f"--from {kind}-1" in refusal.value.hint
     assert taken == []
