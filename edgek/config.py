@@ -253,8 +253,8 @@ class Config:
     )
     images_pinned: tuple[str, ...] = setting(
         (),
-        "These images are never removed. Use the names that `edgek get node -o yaml` shows.",
-        empty="imported images and those under localhost/",
+        "This host never removes these images. Use the names that `edgek get node -o yaml` shows.",
+        empty="none",
     )
     registry_mirrors: tuple[str, ...] = setting(
         (),
