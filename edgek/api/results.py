@@ -7,7 +7,14 @@ from hashlib import blake2b
 
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import Pod, PodStatus
-from edgek.api.kinds.pod_state import EVICTED, FAILED, RUNNING, created_at, is_terminal
+from edgek.api.kinds.pod_state import (
+    EVICTED,
+    FAILED,
+    RUNNING,
+    created_at,
+    has_running_container,
+    is_terminal,
+)
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, StrMap, get_condition, set_condition
 from edgek.errors import Unavailable
@@ -58,6 +65,16 @@ def recorded_end(pod: Pod) -> StrMap:
     """Return how a pod that only copies has ended, once that holds even after a power cut."""
     found = pending_copy(pod)
     return found.facts if found else {}
+
+
+def has_only_results(pod: Pod) -> bool:
+    """Return whether the pod has ended for good, and only its results have yet to arrive."""
+    return bool(recorded_end(pod)) and not has_running_container(pod)
+
+
+def is_off_network(pod: Pod) -> bool:
+    """Return whether the pod does not use the address in its status, which may be another's now."""
+    return is_terminal(pod) or has_only_results(pod)
 
 
 def is_evicted(pod: Pod) -> bool:

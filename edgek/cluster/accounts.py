@@ -44,7 +44,7 @@ def api_needed(snapshot: Snapshot, node: str) -> bool:
 
     The answer can change only when a ServiceAccount or a Pod changes."""
     return bool(snapshot.list(ServiceAccount)) or any(
-        has_token(pod, None) for pod in snapshot.on_node(node)
+        has_token(pod, None) for pod in snapshot.indexed(Pod, "nodeUnlessEnded", node)
     )
 
 

@@ -23,13 +23,12 @@ from edgek.api.kinds.hostports import (
     published,
     with_localhost,
 )
-from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
-from edgek.api.results import is_copying
+from edgek.api.results import is_copying, is_off_network
 from edgek.cluster.accounts import API_SERVICE_PORT, api_needed
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import View
@@ -311,10 +310,10 @@ class ChangeTracker:
         self._desired.put(DNS_OWNER, (*dns, *api) if needed else dns)
         self._guard.serve_dns(address)
         # a pod in this host's network has the host's address: none of ours to route or to guard
-        every = self._cache.snapshot.on_node(config.node_name)
+        every = self._cache.snapshot.indexed(Pod, "nodeUnlessEnded", config.node_name)
         pods = [pod for pod in every if not pod.spec.host_network]
         # No policy applies to a stopped pod, so its next start has to wait for the table again.
-        pods = [pod for pod in pods if not is_terminal(pod)]
+        pods = [pod for pod in pods if not is_off_network(pod)]
         self.pods = frozenset((p.metadata.uid or "", p.status.pod_ip or "") for p in pods)
         self._desired.set_hairpins(hairpins((a for _, a in self.pods), address))
         self._publishing = [pod for pod in pods if host_ports(pod) and not is_copying(pod)]
@@ -336,7 +335,7 @@ class ChangeTracker:
 def network_fields(pod: Pod) -> tuple[object, ...]:
     """Return all that the dataplane reads of a pod. Its readiness arrives in the EndpointSlices."""
     meta, addresses = pod.metadata, (pod.status.pod_ip, pod.status.pod_ips)
-    ends = is_terminal(pod), is_copying(pod)
+    ends = is_off_network(pod), is_copying(pod)
     return addresses, ends, meta.uid, meta.labels, meta.annotations, pod.spec
 
 

@@ -10,10 +10,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
 from edgek.api.core import Namespace
-from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.kinds.service import NETWORK_LABEL
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
+from edgek.api.results import is_off_network
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.nftables import expressions as nft
 from edgek.network.nftables.expressions import Chain, Compare, Meta, Rule
@@ -40,7 +40,7 @@ def groups(pods: Iterable[Pod], snapshot: Snapshot) -> dict[str, list[Pod]]:
         names = [f"network {key.removeprefix(NETWORK_LABEL)}" for key in labels]
         if pod.key.namespace in asking:
             names.append(f"namespace {pod.key.namespace}")
-        if names and pod.status.pod_ip and not pod.spec.host_network and not is_terminal(pod):
+        if names and pod.status.pod_ip and not pod.spec.host_network and not is_off_network(pod):
             for name in names:
                 found.setdefault(name, []).append(pod)
     return found

@@ -31,7 +31,7 @@ class MulticastTable:
     def keep(self, snapshot: Snapshot, routes: Set[KernelRoute]) -> str:
         """Return what this host does not copy, or ""."""
         me = self._config.node_name
-        mine = multicast.groups(snapshot.on_node(me), snapshot)
+        mine = multicast.groups(snapshot.indexed(Pod, "nodeUnlessEnded", me), snapshot)
         every = multicast.groups(snapshot.list(Pod) if mine else (), snapshot)
         groups = [every[name] for name in mine]
         pods = [pod for group in groups for pod in group]

@@ -20,10 +20,11 @@ from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.ingress import Ingress
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingressroute import IngressRoute
-from edgek.api.kinds.pod_state import is_deleting, is_terminal, keeps_containers
+from edgek.api.kinds.pod_state import is_deleting, is_final
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.quantity import Quantity
+from edgek.api.results import has_only_results
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Allocate, PutEvent, Store
@@ -57,6 +58,8 @@ EVENTS_WAITING_MAX = 256  # further Events are dropped, so that they never delay
 # Threads that write pods' files at once. More would compete with the event loop for the interpreter
 # lock. With fewer, one blocked write would delay more pods.
 WRITERS_MAX = 4
+# The previous release applies the network policies of a pod that only copies to its address.
+OFF_NETWORK_LEVEL = 8
 HANDOVER_S = 15.0  # how long a pod waits for the address of its predecessor, after the grace period
 
 
@@ -166,6 +169,7 @@ class Dependencies:
     routes: RouteChanges
     clear: Callable[[str], Awaitable[object]]  # removes the pod's directories, given its uid
     empty: Callable[[str], Awaitable[object]]  # removes the emptyDirs of a finished pod
+    clear_run: Callable[[str], Awaitable[object]]  # removes what the pod has in the run directory
     unmount: Callable[[str], Awaitable[object]]  # removes the mounts of a stopped pod
     routing: ServiceRouting | None = None  # None: this agent has no dataplane
     root: RootWork | None = None  # None: this agent cannot mount or chown volumes
@@ -238,9 +242,10 @@ class Addresses:
     """Allocates a unique address to each pod of this node.
 
     An address is reserved in memory before the commit, committed before it is used, and released
-    only when nothing of the pod is left. The next pod of a Compose service gets it again.
+    only when the pod is removed or retired. The next pod of a Compose service gets it again.
 
-    A finished pod's status still shows its address. Another pod gets it if no other is left."""
+    A finished pod's status still shows its address. Another pod may get it once the pod is
+    retired, or if no other is left."""
 
     _config: Config
     _store: Store
@@ -309,14 +314,16 @@ class Addresses:
                 await trio.sleep(0.05)
 
     def _used(self, except_by: Set[str] = frozenset()) -> set[str]:
-        pods = self._cache.snapshot.on_node(self._config.node_name)
+        pods = self._cache.snapshot.indexed(Pod, "nodeUnlessEnded", self._config.node_name)
         shown = ((pod.metadata.uid, pod.status.pod_ip or "") for pod in pods)
         return {address for uid, address in (*self._held.items(), *shown) if uid not in except_by}
 
     def _finished(self) -> set[str]:
         """Return the UIDs of the pods that have left the network and can never run again."""
         pods = self._cache.snapshot.on_node(self._config.node_name)
-        ended = {p.metadata.uid or "" for p in pods if is_terminal(p) and not keeps_containers(p)}
+        takes_copying = self._store.level >= OFF_NETWORK_LEVEL
+        done = (p for p in pods if is_final(p) or (takes_copying and has_only_results(p)))
+        ended = {pod.metadata.uid or "" for pod in done}
         return ended - self._network.attached().keys() if self._network else ended
 
     def _pick(self, pod: Pod) -> str:

@@ -32,7 +32,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.node import is_placement_news
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.pod_state import is_terminal
+from edgek.api.kinds.pod_state import is_final, is_terminal
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.service import Service
 from edgek.api.kinds.serviceaccount import ServiceAccount
@@ -55,7 +55,7 @@ from edgek.host.facts.devices import Devices
 from edgek.host.facts.grants import Grants
 from edgek.host.facts.health import HealthRegistry, PartHealth
 from edgek.host.facts.pressure import Left
-from edgek.host.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid, unmount
+from edgek.host.mounts.cleanup import UserNamespace, cleanup, clear_run, empty, pause_pid, unmount
 from edgek.host.mounts.prepare import POD_VOLUMES
 from edgek.host.mounts.rootwork import MountNamespace, RootWork
 from edgek.host.runtime import image_names
@@ -86,6 +86,7 @@ from edgek.pods.dependencies import (
     ServiceRouting,
 )
 from edgek.pods.eviction.evictor import Evictor
+from edgek.pods.finished import FinishedPods
 from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.kept_addresses import KeptAddresses
@@ -223,6 +224,7 @@ def _make_dependencies(
         routes=RouteChanges(cache.snapshot),
         clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
         empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
+        clear_run=lambda uid: clear_run(config, uid, helper, pause_pid(config)),
         unmount=lambda uid: unmount(config, uid, helper, pause_pid(config)),
         root=root,
         routing=parts.routing,
@@ -268,6 +270,7 @@ class _PodManager:
             needs=self._image_needs,
         )
         self._image_peers = peers
+        self._finished = FinishedPods(deps, self._begin_retired)
         self._node: Node | None = None  # this host's, as of its last change
         self._has_skipped = False  # A pod got no worker because the store was catching up.
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
@@ -475,7 +478,9 @@ class _PodManager:
 
     def _pods_changed(self, keys: set[ObjectKey]) -> None:
         """`keys` are those of pods and Jobs."""
-        for pod in map(self._deps.snapshot.find, keys):
+        for key in keys:
+            self._finished.changed(key)
+            pod = self._deps.snapshot.find(key)
             if isinstance(pod, Pod) and pod.spec.node_name == self._deps.config.node_name:
                 self._ensure(pod)
         namespaces = {key.namespace for key in keys}
@@ -525,6 +530,7 @@ class _PodManager:
     def _presence_changed(self, _: frozenset[str]) -> None:
         if self._has_skipped:
             self._ensure_all()
+        self._finished.begin_deletions()
         self.wake_all()
 
     def wake_all(self) -> None:
@@ -541,12 +547,15 @@ class _PodManager:
         uid = pod.metadata.uid or ""
         if not uid or uid in self._pods.workers:
             return
+        if is_final(pod):
+            self._finished.follow(pod)  # Any remaining containers were adopted.
+            return
         if self._deps.snapshot.presence.behind:
             self._has_skipped = True
             return
         ends = pod.metadata.deletion_timestamp is not None
         if not ends and is_terminal(pod):
-            return  # it has finished; any remaining containers were adopted
+            return  # it is stopped, and has no containers
         refusal = None if ends or is_copying(pod) else self._refusal(pod)
         if refusal is not None:
             self._nursery.start_soon(self._reject, pod, *refusal)
@@ -578,9 +587,7 @@ class _PodManager:
 
     def _latest(self, worker: PodWorker) -> Pod:
         """Return the pod from the cache, which may be newer than the worker's copy."""
-        found = self._deps.snapshot.find(worker.state.key)
-        same = isinstance(found, Pod) and found.metadata.uid == worker.state.uid
-        return found if same and isinstance(found, Pod) else worker.state.pod
+        return worker.state.stored(self._deps.snapshot) or worker.state.pod
 
     def _shortage(self, pod: Pod, running: Sequence[Pod]) -> tuple[str, str] | None:
         """Check the pod's requests. Two schedulers may have assigned the same capacity."""
@@ -608,9 +615,16 @@ class _PodManager:
         except EdgekError as error:
             log.warning("podman.pod_not_rejected pod=%s error=%s", pod.key, error)
 
+    def _begin_retired(self, pod: Pod, known: origin.Origin | None) -> None:
+        uid = pod.metadata.uid or ""
+        if uid not in self._pods.workers:  # A merge may have undone its status.
+            self._begin(uid, pod, ())
+            self._pods.workers[uid].state.origin = known
+
     def _begin(self, uid: str, pod: Pod, listed: Iterable[Listed], *, left: bool = False) -> None:
         worker = self._pods.workers[uid] = PodWorker(uid, self._deps, pod)
         worker.left = left
+        worker.retirement.on_finished = partial(self._finished.keep, worker)
         if self._pods.closing:
             worker.close(self._pods.closing, trio.current_time())
         if not is_terminal(pod):
@@ -636,6 +650,7 @@ class _PodManager:
                 rival.rivals.discard(worker)
                 rival.wake()
             self._collector.changed()
+        self._finished.worker_ended(worker)
 
     # --- images ------------------------------------------------------------------------------
 

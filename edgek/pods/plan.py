@@ -37,8 +37,8 @@ from edgek.api.kinds.pod_state import (
     CUT_OFF,
     SIGNALLED,
     STOPPED,
-    has_stopped,
     is_evicted,
+    is_final,
     is_told_to_stop,
     keeps_containers,
     kept_containers,
@@ -67,6 +67,7 @@ from edgek.host.runtime.model import (
     RemoveContainer,
     RemoveSandbox,
     ResetSandbox,
+    Retire,
     RunPostStart,
     StartContainer,
     StartSandbox,
@@ -160,7 +161,7 @@ def crashes_after(c: ObservedContainer) -> int:
 
 def finished(pod: Pod, observed: ObservedPod) -> bool:
     """Return whether the pod has finished, so that none of its containers may start again."""
-    if (pod.status.phase in ("Succeeded", "Failed") and not has_stopped(pod)) or recorded_end(pod):
+    if is_final(pod) or recorded_end(pod):
         return True
     policy = _policy(pod)
     if policy == "Always" or not pod.spec.containers:
@@ -547,12 +548,16 @@ def drained_at(inputs: PlanInputs, began: float, grace: float) -> float:
 
 
 def _finish(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
-    """Stop a finished pod's sandbox. Its containers are kept for their logs, unless the pod was
-    evicted and the node needs the space."""
+    """Stop a finished pod's sandbox. Its containers are kept, unless the node has too many of
+    them (`finished.py`), or the pod was evicted and the node needs the space."""
     evicted = is_evicted(pod)
     alive = _end_all(draft, pod, observed, grace_s(pod), 0.0)  # only sidecars can still run
     sandbox = observed.sandbox
-    if evicted:
+    if draft.inputs.retires:
+        busy = any(t.startswith(("container ", "sandbox", "prepare")) for t in draft.inputs.busy)
+        if not alive and not busy:
+            draft.do(Retire())
+    elif evicted:
         busy = any(t.startswith(("container ", "sandbox")) for t in draft.inputs.busy)
         if sandbox is not None and not alive and not busy:
             draft.do(RemoveSandbox())

@@ -87,9 +87,7 @@ class ResultsCopy:
         return self._condition, self._is_synced, is_deleting(state.pod), state.is_active()
 
     def _stored(self) -> Pod | None:
-        """The worker's own copy of the pod already shows its eviction."""
-        found = self._deps.snapshot.find(self._state.key)
-        return found if isinstance(found, Pod) and found.metadata.uid == self._state.uid else None
+        return self._state.stored(self._deps.snapshot)
 
     def _note_interruption(self, stored: Pod) -> None:
         """Note that edgek is about to stop a pod whose work has not ended."""

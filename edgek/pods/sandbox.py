@@ -15,6 +15,7 @@ from edgek.controllers.policies import lan_policy
 from edgek.errors import RuntimeFailed, Unavailable
 from edgek.host.install import acceptance
 from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.mounts.prepare import pod_dir
 from edgek.host.runtime.ids import ids_of
 from edgek.host.runtime.model import ObservedContainer, Phase, Sandbox
 from edgek.host.runtime.podman import payload, responses
@@ -144,6 +145,18 @@ class SandboxActions:
         if state.pod.spec.results is None:  # Those stay until they have arrived (`results.py`).
             await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
         await self.end()
+
+    async def retire(self) -> None:
+        """Free all that a finished pod holds, except its files on disk. The containers go last, so
+        that the next agent adopts the pod and repeats this after a crash."""
+        state, deps = self._state, self._deps
+        await self.kill()
+        await deps.clear_run(state.uid)
+        if state.observed.sandbox is not None:
+            await self.remove()
+        deps.logs.forget(pod_dir(deps.config, state.uid) / "logs")
+        deps.addresses.release(state.uid)
+        state.images.clear()
 
     async def release(self) -> None:
         """Free what a stopped pod holds. Its next start takes and checks everything anew."""

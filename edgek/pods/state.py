@@ -13,6 +13,7 @@ from edgek.api.kinds.pod_state import is_one_off, is_told_to_stop
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import ClosedDevices
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.host.mounts.pinned import Pinned
 from edgek.host.mounts.prepare import MountSource, Prepared
 from edgek.host.runtime.model import (
@@ -89,6 +90,11 @@ class PodState:
     def address(self) -> str:
         """The IPv4 address, or "" before one is allocated."""
         return next(iter(self.addresses), "")
+
+    def stored(self, snapshot: Snapshot) -> Pod | None:
+        """Return the pod from the cache. `pod` may be older, or already show its eviction."""
+        found = snapshot.find(self.key)
+        return found if isinstance(found, Pod) and found.metadata.uid == self.uid else None
 
     def container(self, id: str) -> ObservedContainer | None:
         return next((c for c in self.observed.containers if c.id == id), None)

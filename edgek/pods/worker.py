@@ -49,7 +49,9 @@ from edgek.api.kinds.pod_state import (
     OVERTAKEN,
     STOPPED,
     has_docker_names,
+    has_running_container,
     has_stopped,
+    is_final,
     is_told_to_stop,
     keeps_containers,
     least_grace_s,
@@ -84,6 +86,7 @@ from edgek.host.runtime.model import (
     Phase,
     PlanInputs,
     PodPlan,
+    Retire,
     RunPreStop,
     Signal,
     WaitingReason,
@@ -113,6 +116,7 @@ from edgek.pods.reporting.status import (
     status,
 )
 from edgek.pods.reporting.status_writer import StatusWriter
+from edgek.pods.retirement import Retirement
 from edgek.pods.sandbox import SandboxActions
 from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
@@ -137,7 +141,7 @@ CLIENT_WAIT_S = 60.0  # A client attaches to its one-off pod as soon as that can
 
 
 class PodWorker:
-    """Runs one pod. `run` returns when nothing of the pod is left on this node."""
+    """Runs one pod. `run` returns when nothing of it is left on this node, or it is retired."""
 
     def __init__(self, uid: str, deps: Dependencies, known: Pod) -> None:
         """`known` is the pod, or an `adopt.stub` made from its containers' labels."""
@@ -192,6 +196,7 @@ class PodWorker:
         self._status_inputs: object = None  # the inputs of the last published status
         self._backed_off: dict[str, int] = {}  # container name -> attempt of the last Event
         self._publisher = StatusWriter(known.key, uid, deps.store)
+        self.retirement = Retirement(state, deps, sandbox, self._publisher)
         self._nursery: trio.Nursery
 
     # --- from outside ------------------------------------------------------------------------
@@ -229,6 +234,11 @@ class PodWorker:
         A client cannot give it with the deletion, because a workload's controller deletes pods."""
         self._asked_grace_s = seconds
         self._asked_grace_until = trio.current_time() + ASKED_GRACE_LASTS_S
+        self.wake()
+
+    def retire(self) -> None:
+        """Remove the finished pod's containers, and end once its results have arrived."""
+        self.retirement.is_wanted = True
         self.wake()
 
     def retry_fetch(self) -> None:
@@ -392,11 +402,13 @@ class PodWorker:
         confirm_at = self._confirm_ends(now)
         inputs = self._with_tunnel(self._with_lan(self._plan_inputs(now)))
         resume_at = self._update_dependency_waits(inputs)
+        has_unsent = self._has_unsent_results()
         inputs = evolve(
             inputs,
             resumes_after=self._start_waits.awaited,
             stop_due=self._stop_waits.due,
-            has_unsent=self._has_unsent_results(),
+            has_unsent=has_unsent,
+            retires=self.retirement.look(has_unsent=has_unsent),
         )
         planned = plan(state.pod, state.observed, inputs, self._deps.backoff)
         wake_at = float("inf") if planned.wake_at is None else planned.wake_at
@@ -805,6 +817,8 @@ class PodWorker:
             self._lifecycle.start_pre_stop(action, now)
         elif isinstance(action, Finish):
             self._start(action.target, self._finish)
+        elif isinstance(action, Retire):
+            self._start(action.target, self._retire)
         else:
             self._start(action.target, partial(self._actions.run, action))
 
@@ -837,6 +851,10 @@ class PodWorker:
         self.observe(await self._deps.runtime.list(self.state.uid))
         self.state.blocked = {t: v for t, v in self.state.blocked.items() if v.retry_at is not None}
 
+    async def _retire(self) -> None:
+        await self.retirement.run()
+        self._done = self.retirement.is_complete
+
     async def _finish(self) -> None:
         """Release the pod's resources and complete its deletion. Nothing runs any more."""
         state = self.state
@@ -867,7 +885,7 @@ class PodWorker:
 
     def _publish(self, planned: PodPlan) -> None:
         state = self.state
-        if state.gone:
+        if state.gone or self._has_final_status():
             return
         probes = tuple(state.probes.items())
         evicted = bool(self.eviction)
@@ -928,6 +946,14 @@ class PodWorker:
             now = _with_condition(now, condition.type, condition)
         now = self.eviction.shown(_with_condition(now, LAN_ADDRESS, lan))
         self._publisher.publish(self._results.shown(now) if self._results else now)
+
+    def _has_final_status(self) -> bool:
+        """Return whether an earlier worker has stored the pod's end. It knew more of it than this
+        one, which may find only some of the containers."""
+        if self._publisher.latest is not None or self.state.running_ids():
+            return False
+        stored = self.state.stored(self._deps.snapshot)
+        return stored is not None and is_final(stored) and not has_running_container(stored)
 
     def _stays_stopped(self) -> bool:
         """Return whether an earlier agent has stopped the pod, and nothing of it has run since."""

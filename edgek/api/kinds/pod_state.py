@@ -45,6 +45,15 @@ def is_terminal(pod: Pod) -> bool:
     return pod.status.phase in (FAILED, SUCCEEDED) and not is_waking(pod)
 
 
+def is_final(pod: Pod) -> bool:
+    """It is terminal, and can never run again."""
+    return pod.status.phase in (FAILED, SUCCEEDED) and not has_stopped(pod)
+
+
+def has_running_container(pod: Pod) -> bool:
+    return any(c.state.running is not None for c in pod.status.every_container)
+
+
 def keeps_containers(pod: Pod) -> bool:
     """Return whether its containers are started again in place, as Docker's are.
 

@@ -34,6 +34,7 @@ from edgek.api.kinds.service import ip_families
 from edgek.api.machinery import dualstack, times
 from edgek.api.meta import LabelSelector, Object, ObjectKey, ObjectMeta, ObjectReference, StrMap
 from edgek.api.pod import Pod
+from edgek.api.results import is_off_network
 from edgek.cluster.cache import hosts
 from edgek.cluster.cache.index import SERVICE_NAME_LABEL
 from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
@@ -173,7 +174,7 @@ def _grouped(
     serving = {pod.metadata.uid for pod in serving_pods(pods, snapshot.presence, served)}
     for pod in pods:
         address = address_of(pod, family)
-        if address and not podstate.is_terminal(pod):
+        if address and not is_off_network(pod):
             uid = pod.metadata.uid or ""
             endpoint = _endpoint(service, pod, address, serving=uid in serving)
             groups.setdefault(_ports(service, pod), {})[uid] = endpoint

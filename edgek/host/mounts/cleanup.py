@@ -58,6 +58,13 @@ async def unmount(
     return await _clear((run / "sub-path", run / "memory"), helper, userns_pid)
 
 
+async def clear_run(
+    config: Config, uid: str, helper: UserNamespace | None = None, userns_pid: int | None = None
+) -> tuple[Path, ...]:
+    """Like `cleanup`, but remove only what a boot would."""
+    return await _clear((run_pod_dir(config, uid),), helper, userns_pid)
+
+
 async def _clear(
     places: tuple[Path, ...], helper: UserNamespace | None, userns_pid: int | None
 ) -> tuple[Path, ...]:

@@ -214,6 +214,7 @@ class PlanInputs:
     deleting_since: float | None = None  # monotonic moment the deletion or stop was first seen
     released: bool = False  # It was told to stop, and `Release` is done.
     has_unsent: bool = False  # Its files must stay until its results have arrived.
+    retires: bool = False  # It has finished, and the node keeps no containers for it.
 
 
 # --- What to do ----------------------------------------------------------------------------
@@ -262,9 +263,16 @@ class RemoveSandbox:
 
 @frozen
 class KillSandbox:
-    """Kill the infra container of a finished pod. The other containers stay for their logs."""
+    """Kill the infra container of a finished pod. The other containers stay."""
 
     target = "sandbox"
+
+
+@frozen
+class Retire:
+    """Remove all that a finished pod holds, except its files on disk."""
+
+    target = "sandbox retirement"
 
 
 @frozen
@@ -373,6 +381,7 @@ Action = (
     | StartSandbox
     | RemoveSandbox
     | KillSandbox
+    | Retire
     | Release
     | ResetSandbox
     | Disconnect

@@ -21,7 +21,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Namespace, Service
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
-from edgek.api.kinds.pod_state import has_docker_names, is_deleting, is_terminal
+from edgek.api.kinds.pod_state import has_docker_names, is_deleting
 from edgek.api.kinds.service import NETWORKS, ip_families
 from edgek.api.machinery.dualstack import IPV4, IPV6, ipv4_of, ipv6_of, pair
 from edgek.api.machinery.rules import label_problem
@@ -29,6 +29,7 @@ from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, listed
 from edgek.api.podspec.vpn_client import has_own_name_servers
+from edgek.api.results import is_off_network
 from edgek.cluster.accounts import api_service
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import Invalid
@@ -118,7 +119,7 @@ class Zone:
         """Look a whole name up among the peers of a Compose pod, as Docker does. Such a pod asks
         for a name with a dot as it is, and musl then tries no search domain."""
         for pod in self._view.indexed(Pod, "address", ipv4_of(client)):
-            if has_docker_names(pod) and not pod.spec.host_network and not is_terminal(pod):
+            if has_docker_names(pod) and not pod.spec.host_network and not is_off_network(pod):
                 parts = [label.decode("latin-1") for label in m.split(lname)]
                 below = [] if parts[-1:] == ["svc"] else [pod.key.namespace, "svc"]
                 if parts and (found := self._inside(parts + below, qtype)).exists:
@@ -128,7 +129,7 @@ class Zone:
     def forwards_for(self, client: str) -> bool:
         """Return whether the host may ask other servers on behalf of this address."""
         pods = self._view.indexed(Pod, "address", ipv4_of(client))
-        return not any(has_own_name_servers(pod) and not is_terminal(pod) for pod in pods)
+        return not any(has_own_name_servers(pod) and not is_off_network(pod) for pod in pods)
 
     # --- below the cluster domain ------------------------------------------------------------
 
@@ -249,7 +250,7 @@ class Zone:
         address = _undashed(dashed)
         for pod in self._view.indexed(Pod, "address", ipv4_of(address)):
             ips = _ips(pod)
-            if pod.metadata.namespace == namespace and address in ips and not is_terminal(pod):
+            if pod.metadata.namespace == namespace and address in ips and not is_off_network(pod):
                 return self._have(_of_type(qtype, _addresses(ips)))
         return self._nothing()
 
@@ -292,7 +293,7 @@ class Zone:
             if address in (service.spec.cluster_ip, *service.spec.cluster_ips):
                 yield self._service_name(service)
         for pod in self._view.indexed(Pod, "address", ipv4_of(address)):
-            if is_terminal(pod) or address not in _ips(pod):
+            if is_off_network(pod) or address not in _ips(pod):
                 continue
             namespace = pod.metadata.namespace or ""
             host, subdomain = pod.spec.hostname, pod.spec.subdomain
@@ -313,7 +314,7 @@ class Zone:
             return []
         selector = LabelSelector(match_labels=spec.selector)
         pods = self._view.list(Pod, service.key.namespace, selector)
-        staying = (p for p in pods if p.status.pod_ip and not (is_terminal(p) or is_deleting(p)))
+        staying = (p for p in pods if p.status.pod_ip and not (is_off_network(p) or is_deleting(p)))
         return [pod for pod in staying if self._live(pod.spec.node_name or "")]
 
     def _slices(self, service: Service) -> tuple[EndpointSlice, ...]:

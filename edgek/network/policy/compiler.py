@@ -18,10 +18,10 @@ from itertools import permutations
 
 from edgek.api.core import Namespace
 from edgek.api.kinds.namespace import NAMESPACE_LABEL
-from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.meta import LabelSelector, ObjectKey, StrMap
 from edgek.api.networkpolicy import IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort
 from edgek.api.pod import Pod
+from edgek.api.results import is_off_network
 from edgek.api.selectors import matches, selector_text
 from edgek.errors import Invalid
 from edgek.network.addresses.ipam import contains, relay
@@ -177,7 +177,7 @@ class PolicyGuard:
         if not self._policies.by_namespace:
             return
         address = packed(pod.status.pod_ip or "") if pod is not None else None
-        if pod is None or address is None or is_terminal(pod) or not self._routed(pod):
+        if pod is None or address is None or is_off_network(pod) or not self._routed(pod):
             self._be_peer(key, None)
             self._isolate(key, {})
             self._check_for(key, None)

@@ -30,11 +30,15 @@ RETRY_S = 5.0  # after an error, or while a log outlasts its pod or its status
 
 async def run(deps: Dependencies) -> None:
     state_dir, made = Path(await trio.Path(deps.config.state_dir).resolve()), None
+
+    def links_of(pod: Pod) -> list[tuple[str, Path]]:
+        return list(links([pod], state_dir))
+
     with deps.cache.changes((Pod, Node)) as changes:  # A grant changes the Node.
         while True:
             granted = bool(deps.grants.of(LOGS))
             pods = deps.snapshot.on_node(deps.config.node_name) if granted else ()
-            wanted = dict(links(pods, state_dir))
+            wanted = dict(link for pod in pods for link in deps.snapshot.memo(links_of, pod))
             try:
                 if wanted != made:
                     made, top = None, state_dir / LOG_LINKS

@@ -90,12 +90,19 @@ class LogKeeper:
         self._inotify.close()
 
     def follow(self, path: Path) -> None:
-        """Keep this log's files until its directory is removed. Repeated calls are harmless."""
+        """Keep this log's files until `forget`, or until its directory is removed. Repeated calls
+        are harmless."""
         try:
             self._folders[self._inotify.add(path.parent, IN_MOVED_TO)] = path.parent
         except OSError as error:  # out of inotify watches: rotated files are then lost
             log.warning("podman.log_not_kept path=%s error=%s", path, error)
         self._look_at(path)
+
+    def forget(self, logs: Path) -> None:
+        """Stop watching the folders in a pod's `logs`."""
+        for watch in [watch for watch, folder in self._folders.items() if folder.parent == logs]:
+            self._inotify.rm(watch)
+            del self._folders[watch]
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:

@@ -39,6 +39,7 @@ class StatusWriter:
         self._committed: PodStatus | None = None
         self._due = float("inf")
         self._changed = trio.Event()
+        self._has_committed = trio.lowlevel.ParkingLot()
 
     def publish(self, status: PodStatus) -> None:
         if status == self.latest:
@@ -58,6 +59,11 @@ class StatusWriter:
             self._due = min(self._due, trio.current_time() + GATHER_S)
             self._changed.set()
 
+    async def wait_committed(self) -> None:
+        """Wait until the latest status is stored."""
+        while self.latest != self._committed:
+            await self._has_committed.park()
+
     async def run(self) -> None:
         """Commit published statuses until cancelled."""
         while True:
@@ -69,6 +75,7 @@ class StatusWriter:
             self._due = float("inf")
             if self.latest != self._committed:
                 await self._commit(self.latest)
+            self._has_committed.unpark_all()
 
     async def _commit(self, status: PodStatus) -> None:
         # An evicted pod's status is not synced, because the disk may be full.

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 import pytest
+from attrs import evolve
 
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
+from edgek.api.podspec.spec import Results
+from edgek.api.results import before_copy
 from edgek.network.nftables.expressions import ALLOWED, ESTABLISHED, ICMP, ISOLATED, PEERS, TCP, UDP
 from tests.fakes.nftables import Packet
 from tests.support.network.policies import (
@@ -259,3 +264,16 @@ def test_a_relay_address_gets_only_the_ports_that_an_ip_block_opens():
     host.guard.set_hosts({"n1": BLOCKS["n1"]})
     host.keep()
     assert not host.ask("10.42.7.255", WEB)
+
+
+def test_the_address_of_a_pod_that_only_copies_its_results_has_none_of_its_rights():
+    peers = [{"podSelector": {"matchLabels": {"app": "fit"}}}]
+    only_fit = policy("p", "db", ingress=[{"from": peers}])
+    fit, db = pod("fit", "10.42.0.2"), pod("db", "10.42.0.3")
+    copying = evolve(
+        fit,
+        spec=evolve(fit.spec, results=Results(volume="out", claim_name="results")),
+        status=before_copy(fit.status, datetime.now(UTC)),
+    )
+    assert GuardedTable(only_fit, pods=[fit, db]).ask("10.42.0.2", "10.42.0.3", 80)
+    assert not GuardedTable(only_fit, pods=[copying, db]).ask("10.42.0.2", "10.42.0.3", 80)
