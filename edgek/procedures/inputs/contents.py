@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from edgek.client.console import Console
 from edgek.client.failure import Failure, escaped
-from edgek.procedures.inputs import progress, scan
+from edgek.procedures.inputs import known_digests, progress, scan
 from edgek.procedures.inputs.scan import Scan, Stamp
 from edgek.storage.inputs.listing import Entry, Kind, Listing
 from edgek.storage.inputs.sender import file_digest
@@ -39,8 +39,7 @@ class Contents(NamedTuple):
 def read(source: Path, console: Console) -> Contents:
     """Raises Failure if the folder or file cannot be sent as it is."""
     found = scan.scan(source)
-    with progress.shown(console, "Reading inputs") as report:
-        digests = _Hashing(found).run(report)
+    digests = _digests(found, console)
     try:
         listing = Listing.of(_entry(found, path, digests) for path in found.stamps)
     except Failed as failed:
@@ -69,6 +68,19 @@ def opened(found: Scan, path: str) -> Iterator[int]:
         raise scan.unreadable(found, path, error) from error
 
 
+def _digests(found: Scan, console: Console) -> dict[str, bytes]:
+    """Return the digest of each file, by its path. Only the files that are not known are read."""
+    known = known_digests.load(found)
+    files = (path for path, stamp in found.stamps.items() if stat.S_ISREG(stamp.mode))
+    unknown = [path for path in files if path not in known]
+    settled = known_digests.settle(found, unknown)
+    with progress.shown(console, "Reading inputs") as report:
+        new = _Hashing(found).run(unknown, report)
+    if settled:
+        known_digests.save(found, known | {path: new[path] for path in settled})
+    return known | new
+
+
 def _entry(found: Scan, path: str, digests: dict[str, bytes]) -> Entry:
     stamp, name = found.stamps[path], os.fsencode(path)
     if stat.S_ISDIR(stamp.mode):
@@ -89,9 +101,9 @@ class _Hashing:
         self._counting = threading.Lock()
         self._is_stopped = False
 
-    def run(self, report: progress.Report) -> dict[str, bytes]:
-        stamps, total = self._found.stamps, self._found.size_bytes
-        files = [path for path, stamp in stamps.items() if stat.S_ISREG(stamp.mode)]
+    def run(self, files: list[str], report: progress.Report) -> dict[str, bytes]:
+        stamps = self._found.stamps
+        total = sum(stamps[path].size for path in files)
         batches = [[path for path in files if stamps[path].size < LARGE_BYTES]]
         batches += ([path] for path in files if stamps[path].size >= LARGE_BYTES)
         pool = ThreadPoolExecutor(min(THREADS_MAX, os.process_cpu_count() or 1))

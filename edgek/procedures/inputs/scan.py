@@ -27,6 +27,7 @@ class Stamp(NamedTuple):
 
     mode: int
     size: int = 0
+    device: int = 0
     inode: int = 0
     modified_ns: int = 0
     changed_ns: int = 0
@@ -36,7 +37,8 @@ class Stamp(NamedTuple):
         if stat.S_ISDIR(status.st_mode):  # Its times also change with what is left out.
             return cls(stat.S_IFDIR)
         size = status.st_size if stat.S_ISREG(status.st_mode) else 0
-        return cls(status.st_mode, size, status.st_ino, status.st_mtime_ns, status.st_ctime_ns)
+        times = status.st_mtime_ns, status.st_ctime_ns
+        return cls(status.st_mode, size, status.st_dev, status.st_ino, *times)
 
 
 class Scan(NamedTuple):
@@ -80,8 +82,8 @@ def scan(source: Path) -> Scan:
 def require_unchanged(before: Scan) -> None:
     """Raises Failure if a file was written, added or removed since the scan."""
     now = _listed(before.source).stamps
-    if differences := before.stamps.items() ^ now.items():
-        raise changed(before, min(differences)[0])
+    if now != before.stamps:
+        raise changed(before, min(before.stamps.items() ^ now.items())[0])
 
 
 def changed(found: Scan, path: str) -> Failure:
@@ -118,11 +120,11 @@ def _listed(source: Path) -> Scan:
 def _add_folder(found: Scan, folder: str, patterns: Sequence[ignore.Pattern]) -> list[str]:
     """Add what lies directly in a folder, and return the folders to look into next."""
     inner = []
-    path = folder
+    path, prefix = folder, posixpath.join(folder, "")
     try:
         with os.scandir(found.local(folder)) as entries:
             for entry in entries:
-                path = posixpath.join(folder, entry.name)
+                path = prefix + entry.name
                 if entry.name == ".git":
                     continue
                 is_kept = not ignore.is_ignored(patterns, path)
@@ -142,7 +144,7 @@ def _add(found: Scan, path: str, entry: os.DirEntry[str]) -> None:
     found.stamps[path] = Stamp.of(entry.stat(follow_symlinks=False))
     if entry.is_symlink():
         found.targets[path] = os.readlink(entry)
-    parent = posixpath.dirname(path)
+    parent = path.rpartition("/")[0]
     while parent and parent not in found.stamps:  # An exception kept this in an ignored folder.
         found.stamps[parent] = Stamp(stat.S_IFDIR)
         parent = posixpath.dirname(parent)

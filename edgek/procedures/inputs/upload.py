@@ -17,7 +17,7 @@ from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, UNREACHABLE, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.routes import inputs as route
-from edgek.procedures.inputs import contents, progress, scan
+from edgek.procedures.inputs import contents, known_digests, progress, scan
 from edgek.procedures.inputs.contents import Contents
 from edgek.storage.inputs import sender
 from edgek.storage.inputs.listing import Entry
@@ -54,6 +54,7 @@ def send(client: Client, namespace: str, read: Contents, console: Console) -> Up
         raise Failure("send inputs: interrupted", _RESUME, code=INTERRUPTED) from None
     except Failed as failed:
         scan.require_unchanged(read.found)
+        known_digests.forget(read.found)  # A failing disk changes a file without a trace.
         message, hint = map(one_line, failed.args)
         raise Failure(f"send inputs: {message}", hint) from failed
     scan.require_unchanged(read.found)

@@ -26,6 +26,12 @@ _SHARED_MAPPING = re.compile(rb"^\S+ ...s \S+ \S+ (\d+) .*?^VmFlags:(.*?)$", re.
 _WRITE_AND_WAIT = 7  # all flags of sync_file_range
 
 
+def has_exact_ctimes(path: bytes) -> bool:
+    """Return whether the path's file system is known to set the ctime as described above."""
+    real = Path(os.fsdecode(os.path.realpath(path)))
+    return table.Table(mountinfo.entries()).holding(real).type in _EXACT
+
+
 class Writers:
     """What the visible processes have open or mapped when this is made.
 
@@ -90,10 +96,7 @@ class Writers:
         if status.st_ctime_ns > self._idle_before_ns or not stat.S_ISREG(status.st_mode):
             return False
         if status.st_dev not in self._is_exact:
-            real = Path(os.fsdecode(os.path.realpath(path)))
-            self._is_exact[status.st_dev] = (
-                table.Table(mountinfo.entries()).holding(real).type in _EXACT
-            )
+            self._is_exact[status.st_dev] = has_exact_ctimes(path)
         if not self._is_exact[status.st_dev]:
             return False
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", 0) as file:

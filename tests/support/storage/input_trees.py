@@ -30,6 +30,13 @@ def listing_of(folder: Path) -> Listing:
     return Listing.of(map(entry, folder.rglob("*")))
 
 
+def rot(file: Path, text: str) -> None:
+    """Write a file, and give it its old mtime again."""
+    status = file.stat()
+    file.write_text(text)
+    os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
 def opener(folder: Path) -> sender.Opened:
     return lambda entry: Place(folder, entry.path).open()
 
