@@ -37,6 +37,9 @@ class Kind(IntEnum):
     LINK = 4
 
 
+_KINDS = {kind.value: kind for kind in Kind}
+
+
 class Entry(NamedTuple):
     path: bytes  # relative to the top, which has no entry
     kind: Kind
@@ -106,8 +109,8 @@ def unpack(page: bytes) -> Iterator[Entry]:
     while at < len(page):
         try:
             number, path_length, value_length, size = _HEAD.unpack_from(page, at)
-            kind = Kind(number)
-        except struct.error, ValueError:
+            kind = _KINDS[number]
+        except struct.error, KeyError:
             raise damaged() from None
         path_start = at + _HEAD.size
         value_start = path_start + path_length

@@ -1,7 +1,8 @@
 """Where a host keeps trees of inputs, below `inputs` in its state directory.
 
     OWNER/HEX/files       a tree. HEX is its digest, and it gets this name once it is synced.
-    OWNER/HEX/listing     MAGIC, and then each page of its listing after its length
+    OWNER/HEX/listing     MAGIC, and then each page of its listing after its length. Its time
+                          is that at which the files were found whole.
     OWNER/HEX/uploaded    empty; its time is that of the last upload. A fetched tree has none.
     OWNER/incoming/       files of unfinished transfers, by their content, and the draft of a tree
     removed.*             what is being removed

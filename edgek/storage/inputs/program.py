@@ -84,7 +84,9 @@ def _send(wire: Wire, tree: Path) -> None:
     try:
         sender.send(wire, listing, lambda it: Place(files, it.path).open(), lambda *_: None)
     except sender.Refused, OSError:
-        for entry in listing.entries:
-            if entry.is_file and not Place(files, entry.path).has(entry):
-                raise Damaged(f"{entry.shown} is damaged", "send the inputs again") from None
+        damaged = [it for it in listing.entries if it.is_file and not Place(files, it.path).has(it)]
+        for entry in damaged:
+            Place(files, entry.path).distrust()
+        if damaged:
+            raise Damaged(f"{damaged[0].shown} is damaged", "send the inputs again") from None
         raise

@@ -74,21 +74,24 @@ def receive(wire: Wire, order: Order, comparing: Callable[[int], None] = lambda 
     spare_bytes = _check_quota(order, basis, tree, numbers)
     places: dict[Entry, Place] = {}
     missing = []
+    begun = set(os.listdir(incoming))
     for content, number in numbers.items():
-        arriving = Place(incoming, os.fsencode(_name(content)))
-        found = (place for place in (basis.files.get(content), arriving) if place)
-        whole = next((place for place in found if place.has(content)), None)
-        places[content] = whole or arriving
-        if whole is None:
-            missing.append(number)
+        place = basis.files.get(content)
+        if place is None or not place.has(content):
+            name = _name(content)
+            place = Place(incoming, name.encode())
+            if name not in begun or not place.has(content):
+                missing.append(number)
+        places[content] = place
     _check_room(order, tree, missing, spare_bytes)
     _fetch(wire, tree, missing, basis, incoming, comparing)
     _build(incoming / _DRAFT, tree, places)
     atomic.sync_file_system(owner)
     os.rename(incoming / _DRAFT, on_disk.tree_path(owner, order.digest))
     atomic.sync_directory(owner)
-    for name in set(os.listdir(incoming)).intersection(map(_name, numbers)):
-        (incoming / name).unlink()
+    with opened(str(incoming), os.O_RDONLY | os.O_DIRECTORY) as directory:
+        for name in set(os.listdir(directory)).intersection(map(_name, numbers)):
+            os.unlink(name, dir_fd=directory)
     with suppress(OSError):  # It may have files of another transfer.
         incoming.rmdir()
 
@@ -133,7 +136,7 @@ def _check_quota(order: Order, basis: Basis, tree: Listing, contents: Collection
         return listing.BYTES_MAX
     used = basis.counted_own_bytes + sum(content.size for content in basis.counted)
     added = sum(content.size for content in contents if content not in basis.counted)
-    added += sum(map(own_bytes, tree.pages))
+    added += own_bytes(tree.pages, tree.entries)
     if used + added > order.quota_bytes:
         left = binary_size(max(0, order.quota_bytes - used))
         raise Failed(
@@ -149,7 +152,7 @@ def _check_room(order: Order, tree: Listing, missing: Sequence[int], spare_bytes
     """Raise Full unless the tree fits. Files of other transfers go first if they are in the way."""
     incoming = Path(order.owner, on_disk.INCOMING)
     left = {file.name: file.stat() for file in os.scandir(incoming)}
-    needed = sum(map(own_bytes, tree.pages))
+    needed = own_bytes(tree.pages, tree.entries)
     for entry in (tree.entries[number] for number in missing):
         begun = left.get(_name(entry))
         needed += max(0, entry.size - (begun.st_blocks * 512 if begun else 0)) + blocks.PAGE
@@ -164,7 +167,7 @@ def _check_room(order: Order, tree: Listing, missing: Sequence[int], spare_bytes
             return f"the inputs need {inodes:,} inodes, and the disk has {room.f_favail:,}"
         return ""
 
-    others = left.keys() - map(_name, tree.entries)
+    others = left.keys() - map(_name, tree.entries) if left else set()
     if lacking() or sum(left[name].st_size for name in others) > spare_bytes:
         for name in others:
             (incoming / name).unlink()
@@ -182,14 +185,20 @@ def _fetch(
 ) -> None:
     """Make the files of these entries whole in `incoming`."""
     done, total = 0, sum(tree.entries[number].size for number in missing)
+    begun = set(os.listdir(incoming))
+
+    def sums_of(entry: Entry) -> blocks.Sums:
+        name, older = _name(entry), basis.large.get(entry.path)
+        return _begin(incoming / name, entry, older) if older or name in begun else {}
+
     for batch in _batches(tree, missing):
         entries = [tree.entries[number] for number in batch]
-        sums = [_begin(incoming / _name(it), it, basis.large.get(it.path)) for it in entries]
+        sums = list(map(sums_of, entries))
         comparing(sum(it.size for it, known in zip(entries, sums, strict=True) if known))
         wire.send("fetch", done=done, total=total)
         wire.write_run(json.dumps(list(zip(batch, sums, strict=True))).encode())
         for entry, known in zip(entries, sums, strict=True):
-            _receive_file(wire, incoming / _name(entry), entry, is_blank=not known)
+            _receive_file(wire, f"{incoming}/{_name(entry)}", entry, is_blank=not known)
             done += entry.size
 
 
@@ -214,15 +223,18 @@ def _begin(path: Path, entry: Entry, older: Place | None) -> blocks.Sums:
         if older and not os.fstat(fd).st_size:
             with suppress(FileNotFoundError), older.open() as source:
                 _copy(source, fd, entry.size)
-        is_new = not os.fstat(fd).st_size
+        if not os.fstat(fd).st_size:
+            return {}
         os.ftruncate(fd, entry.size)
-        return {} if is_new else blocks.sums(fd)
+        return blocks.sums(fd)
 
 
-def _receive_file(wire: Wire, path: Path, entry: Entry, *, is_blank: bool) -> None:
+def _receive_file(wire: Wire, path: str, entry: Entry, *, is_blank: bool) -> None:
     """Write a file's pieces, and check its digest. One that `is_blank` need not be read again."""
     hasher = digest_file.Hasher()
-    with opened(str(path), os.O_RDWR) as fd:
+    fd = os.open(path, os.O_RDWR | os.O_CREAT, _MODES[entry.kind])
+    try:
+        os.ftruncate(fd, entry.size)
         end = flushed = 0
         for frame in wire.chunks():
             if len(frame) < PIECE.size:
@@ -241,8 +253,10 @@ def _receive_file(wire: Wire, path: Path, entry: Entry, *, is_blank: bool) -> No
                 os.posix_fadvise(fd, flushed, end - flushed, os.POSIX_FADV_DONTNEED)
                 flushed = end
         digest = hasher.digest(entry.size) if is_blank else digest_file.digest_of(fd)
+    finally:
+        os.close(fd)
     if digest != entry.value:
-        path.unlink()
+        os.unlink(path)
         raise Changed(entry)
 
 
@@ -268,8 +282,7 @@ def _put_file(top: int, entry: Entry, source: Place | None) -> bool:
     """Make a file, which is empty without a `source`. Return whether it is a hard link of that."""
     if source is not None:
         try:
-            with opened(str(source.directory), os.O_PATH | os.O_DIRECTORY) as directory:
-                os.link(source.path, entry.path, src_dir_fd=directory, dst_dir_fd=top)
+            source.call(lambda fd: os.link(source.path, entry.path, src_dir_fd=fd, dst_dir_fd=top))
         except OSError as error:
             if error.errno != errno.EMLINK:
                 raise

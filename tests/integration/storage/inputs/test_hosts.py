@@ -18,7 +18,7 @@ from edgek.storage.inputs.interface import InputsAway, InputsLost
 from edgek.util.tasks.nursery import tasks
 from tests.support.objects import jobkit
 from tests.support.storage.input_hosts import Lab, with_inputs
-from tests.support.storage.input_trees import listing_of
+from tests.support.storage.input_trees import listing_of, rot
 
 MB = 1 << 20
 
@@ -184,6 +184,23 @@ async def test_a_damaged_tree_is_given_up_so_that_an_upload_mends_it(started, fo
         digest = await lab.upload(server, folder)
         os.truncate(await ensure(server, digest) / "data", MB)
         with pytest.raises(Unavailable, match="'data' changed"):
+            await ensure(bench, digest)
+        with pytest.raises(InputsLost):
+            await ensure(bench, digest)
+
+        await lab.upload(server, folder)
+        assert listing_of(await ensure(bench, digest)).digest == digest
+
+
+async def test_damage_that_a_bench_finds_is_not_inherited_from_an_older_tree(started, folder):
+    (folder / "script").write_text("first")
+    async with started() as (lab, server, bench):
+        older = await ensure(server, await lab.upload(server, folder))
+        os.utime(older / "script", (1, 1))
+        (folder / "new").touch()
+        digest = await lab.upload(server, folder)
+        rot(older / "script", "FIRST")
+        with pytest.raises(Unavailable, match="'script' changed"):
             await ensure(bench, digest)
         with pytest.raises(InputsLost):
             await ensure(bench, digest)

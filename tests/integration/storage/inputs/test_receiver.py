@@ -4,16 +4,19 @@ import os
 import shutil
 import stat
 import tarfile
+import time
 from random import Random
 
 import pytest
 
 from edgek.storage.inputs import on_disk
+from edgek.storage.inputs.basis import Basis
 from edgek.storage.inputs.listing import Listing
+from edgek.storage.worker.transfer import digest_file
 from edgek.storage.worker.wire import PIECE
 from tests.support.paths import FIXTURES
 from tests.support.storage import disks
-from tests.support.storage.input_trees import Transfer, listing_of
+from tests.support.storage.input_trees import Transfer, listing_of, rot
 
 MB = 1 << 20
 
@@ -135,6 +138,29 @@ def test_a_damaged_file_of_an_older_tree_is_not_inherited(owner, folder):
     (folder / "new").touch()
 
     arrive(owner, folder)
+
+
+def test_the_first_tree_of_a_day_reads_the_files_that_it_shares(owner, folder):
+    first = arrive(owner, folder)
+    two_days_ago = time.time() - 2 * 86400
+    os.utime(first.files / "fit.py", (two_days_ago - 1, two_days_ago - 1))
+    os.utime(first.tree / on_disk.LISTING, (two_days_ago, two_days_ago))
+    rot(first.files / "fit.py", "FIRST")
+    (folder / "new").touch()
+
+    arrive(owner, folder)
+
+
+def test_a_later_tree_of_that_day_reads_none(owner, folder, monkeypatch):
+    first = arrive(owner, folder)
+    monkeypatch.setattr(time, "time_ns", lambda: (first.tree / on_disk.LISTING).stat().st_mtime_ns)
+    for file in first.files.iterdir():  # They may be of the listing's tick.
+        os.utime(file, (1, 1))
+    monkeypatch.delattr(digest_file, "digest_of")
+
+    files = Basis(owner, ()).files
+
+    assert [place.has(content) for content, place in files.items()] == [True, True]
 
 
 @pytest.mark.parametrize("content", ["other", "", "longer than listed"])
