@@ -48,6 +48,9 @@ class RawSocket:
     async def send(self, message: bytes) -> None:
         await self._stream.send_all(message)
 
+    async def close(self) -> None:
+        """It has no closing frame. The owner of the stream closes that."""
+
 
 class WebSocket:
     """One open WebSocket. `receive` and `send` may run in two tasks at once."""

@@ -37,6 +37,7 @@ from edgek.server.http.messages import (
     TEXT,
     Answer,
     Call,
+    Headers,
     Reply,
     Request,
     Send,
@@ -165,20 +166,22 @@ def socket(
     node: str,
     subprotocol: str,
     send_error: SendError | None = None,
+    raw: Headers = (),
 ) -> Upgrade:
     """Relays a WebSocket until either side closes it. An exec must end with a Status. For a
-    protocol without one, `send_error` reports that the other node cannot be reached."""
+    protocol without one, `send_error` reports that the other node cannot be reached. `raw` has
+    the headers of an upgrade to another protocol, whose bytes are then relayed."""
 
     async def serve(client: Socket) -> None:
         try:
             await _bridge(
-                context, request, node, subprotocol, client, needs_status=send_error is None
+                context, request, node, subprotocol, client, raw, needs_status=send_error is None
             )
         except EdgekError as error:
             with suppress(trio.BrokenResourceError):  # it may have left, too
                 await (send_error or send_status)(client, error)
 
-    return Upgrade(serve, subprotocol)
+    return Upgrade(serve, subprotocol, raw)
 
 
 async def send_status(client: Socket, error: EdgekError) -> None:
@@ -191,15 +194,17 @@ async def _bridge(
     node: str,
     subprotocol: str,
     client: Socket,
+    raw: Headers,
     *,
     needs_status: bool,
 ) -> None:
-    from edgek.server.http.websocket import WebSocket  # wsproto: for exec only
+    from edgek.server.http.websocket import RawSocket, WebSocket  # wsproto: for exec only
 
-    async with _connected(context, request, node, _upgrade_headers(subprotocol)) as http:
+    async with _connected(context, request, node, raw or _upgrade_headers(subprotocol)) as http:
         if http.state.their_state is not h11.SWITCHED_PROTOCOL:
             raise PeerUnavailable(f"ask node {node}: it did not open a WebSocket")
-        far = WebSocket(http.stream, http.state.trailing_data[0], client=True)
+        ahead = http.state.trailing_data[0]
+        far = RawSocket(http.stream, ahead) if raw else WebSocket(http.stream, ahead, client=True)
         if not await _pump(client, far) and needs_status:
             raise _gone(node)
 

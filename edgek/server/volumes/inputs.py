@@ -1,31 +1,40 @@
-"""Serves /apis/edgek.dev/v1/inputs/NAMESPACE, a WebSocket that takes a tree of a Job's inputs.
+"""Serves /apis/edgek.dev/v1/inputs/NAMESPACE, which takes a tree of a Job's inputs.
 
-The query has the tree's `digest`, `bytes` and `entries`. The stream is that of
-`storage/inputs/sender.py`, on the channels of exec.
+The query has the tree's `digest`, `bytes` and `entries`. The request upgrades the connection to the
+plain stream of `storage/inputs/sender.py`, because a WebSocket's mask costs more than its TLS. Two
+more messages may come between any two of the receiver's frames:
+
+wait    says that the agent is alive. If it is waiting for more bytes, `has` is how many it got.
+failed  has the `status` of an attempt to reach the host that keeps the inputs
 """
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import trio
 
-from edgek.errors import EdgekError, TooLarge
+from edgek.errors import BadRequest, EdgekError, TooLarge
+from edgek.server import statuses
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Socket, Upgrade
 from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
-from edgek.server.streams.pods import subprotocol_of
 from edgek.server.volumes.answers import is_elsewhere, pacer_of
 from edgek.storage.inputs import listing, rules
+from edgek.storage.inputs.sender import PROTOCOL, UPGRADE
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.worker import wire
+from edgek.util.tasks.nursery import tasks
 
-_STDIN, _STDOUT = b"\x00", b"\x01"
+HEARTBEAT_S = 5.0
 
 
 async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
-    subprotocol, query, snapshot = subprotocol_of(request), request.query, context.cache.snapshot
+    if request.header("upgrade").lower() != PROTOCOL:
+        raise BadRequest(f"send the inputs: the request must upgrade to {PROTOCOL}")
+    query, snapshot = request.query, context.cache.snapshot
     namespace, size_bytes = route.namespace, query.integer("bytes") or 0
     try:
         listing.check_limits(size_bytes, query.integer("entries") or 0)
@@ -35,44 +44,72 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     if not request.peer.node:  # The member that forwards a request has made the choice.
         node = rules.keeper(namespace, snapshot, context.config.node_name)
         if is_elsewhere(context, request, node, "the inputs' place"):
-            return forward.socket(context, request, node, subprotocol)
+            return _upgrade(forward.socket(context, request, node, "", _fail, raw=UPGRADE).serve)
     inputs = (await node_volumes(context)).inputs()
     pacer = pacer_of(context, request)
-    sending, receiving = trio.open_memory_channel[bytes](0)
 
-    async def answer(socket: Socket) -> None:
+    async def take(client: Socket) -> None:
         try:
-            with receiving:  # What arrives later is dropped.
-                sender = _Client(socket, receiving)
-                await inputs.upload(namespace, query.get("digest"), size_bytes, sender, pacer)
+            await inputs.upload(namespace, query.get("digest"), size_bytes, client, pacer)
             last = wire.message("done")
         except EdgekError as error:
             last = wire.message("error", message=error.message, hint=error.hint)
         with suppress(trio.BrokenResourceError):
-            await socket.send(_STDOUT + last)
+            await client.send(last)
+            while await client.receive():  # To close the connection here could lose the answer.
+                pass
+
+    return _upgrade(take)
+
+
+def _upgrade(attend: Callable[[Socket], Awaitable[None]]) -> Upgrade:
+    """Return the answer that runs `attend` until it ends, or until the client has left."""
 
     async def connect(socket: Socket) -> None:
-        """The client closes the socket, because closing it here could lose the answer."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(answer, socket)
-            while (message := await socket.receive()) is not None:
-                if message[:1] == _STDIN and len(message) > 1:
-                    with suppress(trio.BrokenResourceError):
-                        await sending.send(message[1:])
+        async def beat() -> None:
+            with suppress(trio.BrokenResourceError):
+                while True:
+                    await trio.sleep(HEARTBEAT_S)
+                    await client.interject(wire.message("wait", has=client.waiting_at))
             nursery.cancel_scope.cancel()
 
-    return Upgrade(connect, subprotocol)
+        client = _Client(socket)
+        async with tasks() as nursery:
+            nursery.start_soon(beat)
+            await attend(client)
+
+    return Upgrade(connect, "", UPGRADE)
+
+
+async def _fail(client: Socket, error: EdgekError) -> None:
+    assert isinstance(client, _Client)
+    await client.interject(wire.message("failed", status=statuses.of_error(error)))
 
 
 class _Client:
-    """The sender at the other end of a WebSocket."""
+    """The sender. It is sent only whole frames, so that a message fits between any two sends."""
 
-    def __init__(self, socket: Socket, received: trio.MemoryReceiveChannel[bytes]) -> None:
+    def __init__(self, socket: Socket) -> None:
         self._socket = socket
-        self._received = received
+        self._incomplete = bytearray()
+        self._sending = trio.Lock()
+        self._received_bytes = 0
+        self.waiting_at: int | None = None  # the received bytes, while `receive` waits for more
 
-    async def receive(self) -> bytes:
-        return await self._received.receive()
+    async def receive(self) -> bytes | None:
+        self.waiting_at = self._received_bytes
+        try:
+            data = await self._socket.receive()
+        finally:
+            self.waiting_at = None
+        self._received_bytes += len(data or b"")
+        return data
 
     async def send(self, message: bytes) -> None:
-        await self._socket.send(_STDOUT + message)
+        self._incomplete += message
+        while frame := wire.take_frame(self._incomplete):
+            await self.interject(frame)
+
+    async def interject(self, frame: bytes) -> None:
+        async with self._sending:
+            await self._socket.send(frame)

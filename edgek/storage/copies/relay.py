@@ -89,10 +89,8 @@ class Frames:
         is_message, length = HEAD.unpack_from(self._buffer)
         if length > wire.FRAME_BYTES_MAX:
             raise Unavailable(f"{self._what}: the other side sent an invalid frame")
-        size = HEAD.size + length
-        await self._fill(size)
-        frame = bytes(self._buffer[:size])
-        del self._buffer[:size]
+        await self._fill(HEAD.size + length)
+        frame = wire.take_frame(self._buffer)
         message = json.loads(frame[HEAD.size :]) if is_message else {}
         return message, frame
 

@@ -33,6 +33,8 @@ from edgek.util.tasks.nursery import tasks
 VERSION = 1  # of the stream; it is in the offer
 ANSWER_S = 45.0  # for a member to say whether it has a tree; one that has just booted waits 30 s
 SENDING_MAX = 6  # trees at once from one host; the other members wait
+_RECORD_BYTES = 16 << 10  # the most that one read of TLS returns
+_GATHER_S = 0.01
 _PROGRAM = "edgek.storage.inputs.program"
 
 Start = Callable[[Sequence[str]], Awaitable[Session]]  # `Workers.start_program`
@@ -177,7 +179,7 @@ class NodeInputs:
             nonlocal done_bytes
             with suppress(trio.BrokenResourceError):  # Its failure tells why.
                 await worker.send(wire.message("receive", **order))
-                while data := await sender.receive():
+                while data := await _gather(sender):
                     await pacer.pace(len(data))
                     await worker.send(data)
                     done_bytes = min(done_bytes + len(data), total_bytes)
@@ -241,6 +243,16 @@ class NodeInputs:
                     await receiver.send(data)
                 return await worker.failure("send the inputs")
         return None
+
+
+async def _gather(sender: Sender) -> bytes:
+    """Return the next bytes, or none at the end. A full record waits briefly for those that follow
+    it, because each part that the agent passes on costs the same, whatever its size."""
+    parts = [await sender.receive() or b""]
+    with trio.move_on_after(_GATHER_S):
+        while len(parts[-1]) >= _RECORD_BYTES and sum(map(len, parts)) < wire.CHUNK_BYTES:
+            parts.append(await sender.receive() or b"")
+    return b"".join(parts)
 
 
 async def _drain(peer: relay.Connection) -> None:

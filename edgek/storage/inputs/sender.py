@@ -4,7 +4,6 @@ list    is answered with a run that has the digest of each page of the listing
 pages   has a run of JSON with the numbers of some pages, and is answered with a run for each
 fetch   has a run of JSON with the number and the sums of some entries, and is answered with a
         run of pieces for each: the blocks that differ from those sums
-wait    says that the receiver is busy
 done    says that the tree is whole and synced. It comes first if the receiver has the tree.
 error   has a message and a hint
 """
@@ -24,6 +23,9 @@ from edgek.storage.worker.wire import PIECE, Failed, Message, Wire
 
 Opened = Callable[[Entry], AbstractContextManager[int]]  # yields a descriptor of the entry's file
 Progress = Callable[[int, int], None]  # done and total bytes of the files that the receiver lacks
+
+PROTOCOL = "edgek-inputs/1"
+UPGRADE = ("connection", "Upgrade"), ("upgrade", PROTOCOL)  # of an upload's request and its answer
 
 file_digest = digest_file.digest_of
 

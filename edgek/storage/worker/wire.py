@@ -56,6 +56,18 @@ def frame(is_message: bool, data: bytes) -> bytes:
     return HEAD.pack(is_message, len(data)) + data
 
 
+def take_frame(buffer: bytearray) -> bytes:
+    """Remove the first frame from a buffer and return it, or nothing if it is not whole yet."""
+    if len(buffer) < HEAD.size:
+        return b""
+    size = HEAD.size + HEAD.unpack_from(buffer)[1]
+    if len(buffer) < size:
+        return b""
+    first = bytes(buffer[:size])
+    del buffer[:size]
+    return first
+
+
 class Wire:
     """A worker's stdin and stdout, or else a buffered `source` and a function that writes."""
 

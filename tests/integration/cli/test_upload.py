@@ -20,6 +20,7 @@ from edgek.client.http import Client
 from edgek.client.routes import inputs as route
 from edgek.errors import Conflict
 from edgek.procedures.inputs import upload
+from edgek.server.volumes import inputs as server
 from edgek.storage.inputs import on_disk
 from edgek.storage.worker import wire
 from tests.integration.cli.helpers import create, names
@@ -91,8 +92,7 @@ class Receiver:
     async def _feed(self, sender, program):
         count = 0
         with suppress(trio.BrokenResourceError):
-            while count < self.refuses_after:
-                data = await sender.receive()
+            while count < self.refuses_after and (data := await sender.receive()):
                 await program.stdin.send_all(data)
                 count += len(data)
         await program.stdin.aclose()
@@ -230,7 +230,8 @@ async def test_an_upload_resumes_after_a_cut_and_then_sends_only_changes(edgek, 
 
 
 async def test_an_upload_resumes_after_its_connection_falls_silent(edgek, monkeypatch, capsys):
-    monkeypatch.setattr(route, "SILENCE_S", 0.5)
+    monkeypatch.setattr(route, "SILENCE_S", 1)
+    monkeypatch.setattr(server, "HEARTBEAT_S", 0.05)
 
     async def silence():
         while edgek.receiver.uploads < 2:  # noqa: ASYNC110
@@ -239,6 +240,24 @@ async def test_an_upload_resumes_after_its_connection_falls_silent(edgek, monkey
 
     await upload_through(edgek, silence)
     assert "the agent does not answer" in capsys.readouterr().err
+
+
+async def test_an_upload_waits_for_its_turn_for_longer_than_a_silence(edgek, monkeypatch, capsys):
+    monkeypatch.setattr(route, "SILENCE_S", 1)
+    monkeypatch.setattr(server, "HEARTBEAT_S", 0.001)  # It also comes between the frames of a run.
+
+    async def other_upload(task_status):
+        async with edgek.receiver.turn:
+            task_status.started()
+            await trio.sleep(1.5)
+
+    async def go_on():
+        return False
+
+    await edgek.world.nursery.start(other_upload)
+    await upload_through(edgek, go_on)
+    assert edgek.receiver.uploads == 1
+    assert "interrupted" not in capsys.readouterr().err
 
 
 async def test_an_upload_gives_up_without_progress_and_the_next_one_resumes(edgek, monkeypatch):

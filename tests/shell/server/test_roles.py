@@ -119,7 +119,7 @@ async def test_an_upload_of_inputs_needs_the_right_to_create_jobs_in_that_namesp
     async with cluster() as it:
         await it.put(binding("eve", "edit", "shop"))
         own, other = (f"{NATIVE}/inputs/{name}" for name in ("shop", "bank"))
-        assert await it.code("eve", "GET", own) == 400, "only the WebSocket is missing"
+        assert await it.code("eve", "GET", own) == 400, "only the upgrade is missing"
         assert await it.code("eve", "GET", other) == 403
         assert await it.code("vera", "GET", own) == 403
 
