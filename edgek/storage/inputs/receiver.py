@@ -89,9 +89,9 @@ def receive(wire: Wire, order: Order, comparing: Callable[[int], None] = lambda 
     atomic.sync_file_system(owner)
     os.rename(incoming / _DRAFT, on_disk.tree_path(owner, order.digest))
     atomic.sync_directory(owner)
-    with opened(str(incoming), os.O_RDONLY | os.O_DIRECTORY) as directory:
-        for name in set(os.listdir(directory)).intersection(map(_name, numbers)):
-            os.unlink(name, dir_fd=directory)
+    with opened(str(incoming), os.O_RDONLY | os.O_DIRECTORY) as fd:
+        for name in set(os.listdir(fd)).intersection(map(_name, numbers)):
+            os.unlink(name, dir_fd=fd)
     with suppress(OSError):  # It may have files of another transfer.
         incoming.rmdir()
 
