@@ -183,6 +183,17 @@ async def test_an_overlay_finds_the_inputs_beside_the_file_that_names_them(edgek
     assert script_of(edgek) == "first"
 
 
+async def test_a_refusal_by_the_host_that_keeps_the_inputs_is_shown(edgek, monkeypatch):
+    def refusing(*_):
+        raise Conflict("the keeper says no", hint="ask later")
+
+    monkeypatch.setattr(server, "is_elsewhere", lambda *_: True)
+    monkeypatch.setattr(server.forward, "_connected", refusing)
+    refusal = await edgek("apply", "-f", edgek.file, code=1)
+    assert "the keeper says no" in refusal
+    assert "ask later" in refusal
+
+
 async def upload_through(edgek, halfway):
     """Upload through a relay that awaits `halfway` once, and cuts it if that is true."""
     data = random.Random(1).randbytes(SIZE)
