@@ -48,6 +48,7 @@ EVICTED = "Evicted"
 PREEMPTED = "Preempted"
 TAINT_EVICTED = "TaintManagerEviction"
 MOVED = "Moved"  # The pod replaces one of another host, and has become ready.
+VOLUME_SWITCH = "VolumeSwitch"  # The pod waits for a step of an update, a restore or a move.
 JOB_COMPLETED = "Completed"
 ROLLED_BACK = "RolledBack"
 CHANGED = "Changed"  # by a person, a dropped file or git

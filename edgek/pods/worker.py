@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 import trio
 from attrs import evolve
 
+from edgek.api import event_facts
 from edgek.api.core import Node, Service
 from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
@@ -503,7 +504,7 @@ class PodWorker:
         if found.message != self._obstacle.message and not state.is_ending():
             state.refresh_volumes()
             if found.switching:
-                self._event("Normal", "VolumeSwitch", found.message)
+                self._event("Normal", event_facts.VOLUME_SWITCH, found.message)
             elif found.message:
                 self._event("Warning", "FailedMount", found.message)
         self._obstacle, state.admitted = found, not found.message

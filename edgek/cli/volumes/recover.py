@@ -66,8 +66,7 @@ def recover(
     """
     place = snapshots.parse_claim(claim, namespace)
     # A recovery from another copy does not wait for a repository that is unreachable.
-    is_backup = source.startswith(BACKUP) or "/" in source.removeprefix("pv/")
-    listing = _listing(place, is_backup or not source)
+    listing = _listing(place, _names_backup(source) or not source)
     for problem in listing["unread"]:
         sys.stderr.write(f"Warning: {escaped(problem)}\n")
     warn_of_silent(listing["silent"])
@@ -229,6 +228,10 @@ def _no_copy(listing: Catalogue, name: str) -> Failure:
     return Failure(f"the claim {name} has no usable copy{where}", hint)
 
 
+def _names_backup(source: str) -> bool:
+    return source.startswith(BACKUP) or "/" in source.removeprefix("pv/")
+
+
 def _choose(listing: Catalogue, source: str, node: str) -> ListedCopy:
     items = [
         item for item in listing["items"] if node in ("", item["node"]) or item["kind"] == BACKUP
@@ -251,6 +254,8 @@ def _choose(listing: Catalogue, source: str, node: str) -> ListedCopy:
         hint = f"{owner}: {names or 'none'}"
         if not found and source in (TRASH, RELEASED, ORPHAN, BACKUP):
             hint += "; only a cluster administrator sees backups and what a deleted claim has left"
+        elif not found and not _names_backup(source):
+            hint += "; to list its backups too, omit --from"
         raise Failure(f"{what} {escaped(source)}", hint)
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")

@@ -21,6 +21,8 @@ _ROUTINE = frozenset(
 _VERDICTS = "edgek-settledness"  # This component's Events repeat what others have said.
 SAME_COMMAND_MS = 5000
 _TURNING_POINTS = frozenset({facts.CHANGED, facts.MOVED, facts.ROLLED_BACK})
+# Two of these with different texts are different things, and no repeats.
+_TOLD_APART = frozenset({facts.EXITED, facts.CHANGED, facts.VOLUME_SWITCH})
 
 
 def folding(occurrences: Sequence[Occurrence], *, with_namespace: bool) -> Sliced[list[Line]]:
@@ -96,7 +98,7 @@ def _sameness(line: Line) -> Hashable:
     what: Hashable = line.text, line.others
     if it.reason == facts.MOVED:
         what = it.facts.get(facts.TO_HOST), it.facts.get(facts.CAUSE)
-    elif it.reason not in (facts.EXITED, facts.CHANGED) and it.reason not in scope.OF_HOSTS:
+    elif it.reason not in _TOLD_APART and it.reason not in scope.OF_HOSTS:
         what = "" if it.about.kind == "Pod" or it.type == "Warning" else what
     host = "" if it.owner.kind in sentences.BATCH else line.host
     return scope.key_of(it.owner), host, it.reason, what

@@ -55,6 +55,7 @@ def posted(monkeypatch):
         ("--from daily/1 --node c --force", "recovered on", "backup-1&node=c&force=true"),
         ("--from backup", "several copies match", None),
         ("--from other", "no copy matches other", None),
+        ("--from other", "to list its backups too, omit --from", None),
         ("--from trash", "only a cluster administrator sees", None),
         ("--from bound", "node dead did not answer", None),
     ],

@@ -236,3 +236,13 @@ def test_each_gap_is_told_once_to_whom_it_concerns(cause):
     night.gaps += (Gap(host=host, cause=cause, owner=COLLECTOR) for host in "ab")
     assert len(tell(night, KEY).missing) == 1
     assert tell(night, KEY._replace(name="other")).missing == []
+
+
+def test_different_steps_of_a_volume_switch_are_no_repeats():
+    night = Night()
+    for message in ("a restore point is being taken", *["its project is being restored"] * 2):
+        night.of_pod("01:00", "attic", facts.VOLUME_SWITCH, message=message)
+    assert said(night, KEY) == [
+        ("attic", "collector: a restore point is being taken", 1),
+        ("attic", "collector: its project is being restored", 2),
+    ]
