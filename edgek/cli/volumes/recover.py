@@ -232,6 +232,12 @@ def _names_backup(source: str) -> bool:
     return source.startswith(BACKUP) or "/" in source.removeprefix("pv/")
 
 
+def _candidate(item: ListedCopy) -> str:
+    """Name a copy in a refusal. The trash has deleted volumes beside what was copied from them."""
+    what = " (a deleted volume)" if item["kind"] == TRASH and not item["taken"] else _whose(item)
+    return f"{item['id']} on {item['node']}{what}"
+
+
 def _choose(listing: Catalogue, source: str, node: str) -> ListedCopy:
     items = [
         item for item in listing["items"] if node in ("", item["node"]) or item["kind"] == BACKUP
@@ -248,14 +254,14 @@ def _choose(listing: Catalogue, source: str, node: str) -> ListedCopy:
         found = volumes  # The others are replicas and snapshots that went to the trash with it.
     if len(found) != 1:
         shown = found or listing["items"]
-        names = ", ".join(escaped(f"{i['id']} on {i['node']}{_whose(i)}") for i in shown)
+        names = ", ".join(escaped(_candidate(item)) for item in shown)
         what = "several copies match" if found else "no copy matches"
         owner = "the nodes that answered have" if listing["silent"] else "the claim has"
         hint = f"{owner}: {names or 'none'}"
         if not found and source in (TRASH, RELEASED, ORPHAN, BACKUP):
             hint += "; only a cluster administrator sees backups and what a deleted claim has left"
-        elif not found and not _names_backup(source):
-            hint += "; to list its backups too, omit --from"
+        elif found or not _names_backup(source):
+            hint += "; to list all copies with their times, omit --from"
         raise Failure(f"{what} {escaped(source)}", hint)
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")

@@ -55,7 +55,7 @@ def posted(monkeypatch):
         ("--from daily/1 --node c --force", "recovered on", "backup-1&node=c&force=true"),
         ("--from backup", "several copies match", None),
         ("--from other", "no copy matches other", None),
-        ("--from other", "to list its backups too, omit --from", None),
+        ("--from other", "to list all copies with their times, omit --from", None),
         ("--from trash", "only a cluster administrator sees", None),
         ("--from bound", "node dead did not answer", None),
     ],
@@ -165,3 +165,11 @@ def test_an_intact_volume_is_replaced_after_a_question(posted, monkeypatch, answ
     monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: answer)
     run(["volume", "recover", "data", "--from", "replica-0"])
     assert len(posted) == recovered
+
+
+def test_a_refusal_marks_the_deleted_volume_among_the_copies_in_the_trash(monkeypatch, capsys):
+    items = [listed_copy("trash-1", taken=True), listed_copy("trash-2")]
+    monkeypatch.setattr(recover, "_listing", lambda *_: catalogue(items))
+    assert run(["volume", "recover", "data", "--from", "trash"]) == 1
+    said = " ".join(capsys.readouterr().err.split())
+    assert "trash-1 on attic, trash-2 on attic (a deleted volume); to list all copies" in said
