@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
+from edgek.api import results
+from edgek.api.codec import structure_lenient
 from edgek.api.document import Doc
+from edgek.api.kinds.pod import Pod
 from edgek.api.meta import ObjectKey
 from edgek.client import kinds
 from edgek.client.console import Choice, Console, Question, decide
@@ -37,14 +40,18 @@ def confirm_loss(
         return
     names = listed([pod_name(pod) for pod in losing])
     fact = f"the results and logs of these pods have not arrived in their volume: {names}"
-    discard = Choice("d", "delete it and discard them", command(losing))
+    discard = Choice("d", "go on and discard them", command(losing))
     otherwise = "wait until those pods have ended, or first delete their Jobs and wait for that"
     decide(console, Question([fact], [discard], otherwise), yes=yes, dry_run=dry_run)
 
 
 def _senders(client: Client, namespace: str) -> Iterator[Doc]:
-    """Yield the pods that have begun, and whose results have not arrived."""
+    """Yield the pods whose hosts may have results that have not arrived.
+
+    A placed pod counts even while it is Pending here: its host may have run it and gone off."""
     with tolerating("Forbidden"):
-        for pod in client.get(kinds.find("pods").path(namespace))["items"]:
-            if pod["spec"].get("results") and (pod.get("status") or {}).get("phase") == "Running":
-                yield pod
+        for doc in client.get(kinds.find("pods").path(namespace))["items"]:
+            if doc["spec"].get("results"):
+                pod = structure_lenient({"apiVersion": "v1", "kind": "Pod"} | doc)
+                if isinstance(pod, Pod) and results.has_unsent(pod):
+                    yield doc

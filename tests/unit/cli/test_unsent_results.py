@@ -5,10 +5,11 @@ from unittest.mock import Mock
 import pytest
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.meta import ObjectMeta
+from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cli.compose.stopping import down
 from edgek.cli.projects import remove
 from edgek.client.console import Undecided
+from edgek.procedures import unsent_results
 from edgek.procedures.remove import planning, report
 
 DB = {"kind": "PersistentVolumeClaim", "metadata": {"name": "db"}, "spec": {}}
@@ -18,11 +19,11 @@ class Removing(Exception):
     """The command has gone past its questions."""
 
 
-def client_with_sender(claim):
+def client_with_sender(claim, phase="Running", node="bench"):
     pod = {
         "metadata": {"name": "fit-0", "namespace": "shop"},
-        "spec": {"results": {"claimName": claim}},
-        "status": {"phase": "Running"},
+        "spec": {"results": {"claimName": claim, "volume": "out"}, "nodeName": node},
+        "status": {"phase": phase},
     }
     return Mock(get=lambda path: {"items": [pod] if path.endswith("/pods") else []})
 
@@ -70,3 +71,16 @@ def test_project_remove_asks_for_its_volumes_and_its_namespace_despite_yes(monke
         assert "edgek delete pod fit-0 -n shop --force && " in refusal.value.hint
     with pytest.raises(Removing):
         run("other", keeps_namespace=True)
+
+
+def test_a_placed_pod_counts_although_its_host_has_not_reported_a_start():
+    def delete_claim(phase, node):
+        client = client_with_sender("db", phase, node)
+        claim = ObjectKey("PersistentVolumeClaim", "shop", "db")
+        unsent_results.confirm_loss(client, Mock(can_ask=False), [claim], str, dry_run=False)
+
+    with pytest.raises(Undecided, match=r"have not arrived.*fit-0"):
+        delete_claim("Pending", "bench")
+    delete_claim("Pending", None)
+    delete_claim("Succeeded", "bench")
+    delete_claim("Failed", "bench")
