@@ -9,6 +9,7 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.client.http import Client
 from edgek.client.routes import cluster
+from edgek.util.humanize import counted
 
 
 @click.group(
@@ -45,7 +46,7 @@ def rotate(form: str) -> None:
     if form != "text":
         reports.show(ring, form)
         return
-    where = f" on {len(ring['members']) + 1} members"
+    where = f" on {counted(len(ring['members']) + 1, 'member')}"
     output.write(f"gossip key replaced{where}: ring version {ring['version']}\n")
     for name, cause in ring["late"].items():
         output.write(f"  {name} still has the old key too, and is updated later: {cause}\n")
