@@ -18,6 +18,7 @@ from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.routes import damage
 from edgek.client.routes.volumes import FilesAddress, records, url
+from edgek.procedures import way_back
 from edgek.storage.files.records import Record
 
 claim_argument = click.argument("claim", shell_complete=places.claims)
@@ -157,18 +158,19 @@ def atomicity(snapshot: Record) -> str:
 
 
 def trash_note(place: FilesAddress, done: Record) -> str:
-    claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
     if folder := escaped(done.get("folder", "")):
+        back = way_back.recover(place.namespace, place.name, done["copy"])
         replaced = (
             f"The files in {folder} were replaced, also those that you had added or edited. They "
             f"stay in the trash until you run `edgek dismiss pvc/{place.name} -n {place.namespace}`"
-            f". To put them back:\n  edgek volume recover {claim} --from {done['copy']}\n"
+            f". To put them back:\n  {back}\n"
         )
     else:
+        entry, spare = done["oldVolume"], done["spareName"]
+        back = way_back.undelete(place.namespace, place.name, entry, new_name=spare)
         replaced = (
             "Its previous data stays in the trash for a day, or for at least an hour if the disk "
-            f"runs short. To get it back:\n  edgek volume undelete {claim} "
-            f"--entry {done['oldVolume']} --as {done['spareName']}\n"
+            f"runs short. To get it back:\n  {back}\n"
         )
     note = escaped(done.get("note", ""))
     return f"{replaced}{note}\n" if note else replaced

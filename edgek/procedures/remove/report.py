@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.procedures import local_time
+from edgek.procedures import local_time, way_back
 from edgek.procedures.remove.planning import RemovalPlan
 from edgek.util.humanize import counted
 
@@ -55,14 +56,25 @@ def before(plan: RemovalPlan, last_backup: str) -> Iterator[str]:
 def after(plan: RemovalPlan) -> Iterator[str]:
     name = plan.project
     yield f"Removed the project {name}."
-    if volumes := _trashed(plan):
+    if volumes := _last_trashed(plan):
         yield "To get a volume back from the trash, run:"
-        yield from (f"  edgek volume undelete {volume} -n {name}" for volume in volumes)
+        for claim, volume in sorted(volumes.items()):
+            yield f"  {way_back.undelete(name, claim, volume)}"
 
 
 def _trashed(plan: RemovalPlan) -> list[str]:
-    claims = (volume.claim_key() for volume in plan.volumes if plan.is_trashed(volume))
-    return sorted({claim.name for claim in claims if claim})
+    return sorted(_last_trashed(plan))
+
+
+def _last_trashed(plan: RemovalPlan) -> dict[str, str]:
+    """Return the name of each claim's latest volume among those that go to the trash."""
+    present = {obj.metadata.uid for obj in plan.going}
+
+    def recency(volume: PersistentVolume) -> tuple[bool, int]:
+        return volume.claim_uid() in present, volume.epoch()
+
+    volumes = sorted(filter(plan.is_trashed, plan.volumes), key=recency)
+    return {claim.name: volume.key.name for volume in volumes if (claim := volume.claim_key())}
 
 
 def _kept(plan: RemovalPlan) -> Iterator[str]:

@@ -1,5 +1,7 @@
 """`edgek compose down` and `rm`, with and without `-v`, and what `up` removes."""
 
+import re
+
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
 # It has an anonymous volume, a named one of its own, and shares the other service's.
@@ -49,6 +51,23 @@ def test_down_v_trashes_the_volume_and_keeps_the_folder(site):
     assert not db & shop.data("db")
     site.run("edgek volume recover db -n shop --from trash", answer=lambda: "y")
     assert db <= shop.data("db")
+
+
+def test_each_down_v_prints_the_way_back_to_its_own_data(site):
+    shop = site.shop
+    ways = []
+    for _ in range(2):
+        shop.write()
+        had = shop.data("db")
+        said = site.attempt(f"{shop.compose} down -v").notes
+        (command,) = re.findall("edgek volume recover .*", said)
+        ways.append((command, had))
+        site.run(f"{shop.compose} up -d")
+
+    for command, had in reversed(ways):
+        assert not had & shop.data("db")
+        site.run(command, answer=lambda: "y")
+        assert had <= shop.data("db")
 
 
 def test_down_v_spares_an_external_volume_and_asks_without_the_file(site):

@@ -1,5 +1,7 @@
 """`edgek project remove`."""
 
+import re
+
 import pytest
 
 from edgek.api.meta import ObjectKey
@@ -22,7 +24,7 @@ def test_the_volume_and_the_copies_go_to_the_trash_and_the_folder_stays(site):
     snapshots = [writes for place, writes in shop.places().items() if "/snapshot-" in place]
     backups = shop.kept_in("repository/")
 
-    site.run(REMOVE)
+    said = site.run(REMOVE)
 
     assert not shop.objects()
     assert not shop.containers()
@@ -35,7 +37,7 @@ def test_the_volume_and_the_copies_go_to_the_trash_and_the_folder_stays(site):
     assert files <= drive.read(shop.folder("n1") / "files")
     assert (shop.folder("n1") / "compose.yaml").read_text() == COMPOSE_FILE
     assert shop.kept_in("repository/") == backups
-    site.run("edgek volume undelete db -n shop")
+    site.run(re.findall("edgek volume undelete .* --entry .*", said)[0])
     assert db <= shop.data("db")
 
 

@@ -19,7 +19,7 @@ from edgek.cli.output.formats import warn
 from edgek.client import caller, kinds
 from edgek.client.console import Choice, Question, decide
 from edgek.client.watching import Deadline, timed_out, until
-from edgek.procedures import unsent_results
+from edgek.procedures import unsent_results, way_back
 from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
@@ -129,14 +129,16 @@ def trash(context: ComposeContext, claims: Sequence[Doc]) -> None:
         if not context.dry_run:
             _wait_gone(context, name)
         progress.report(context, name, "Removed", kind="Volume")
-    bound = [_name(claim) for claim in claims if claim["spec"].get("volumeName")]
+    bound = [claim for claim in claims if claim["spec"].get("volumeName")]
     if bound and not context.dry_run:
         lines = [
             "The data and its snapshots stay in the trash for a day.",
             "No restore point has these volumes any more.",
             "To get the data back, even after the next `up`, an administrator runs:",
         ]
-        lines += [f"  edgek volume recover {name} -n {namespace} --from trash" for name in bound]
+        for claim in bound:
+            command = way_back.recover(namespace, _name(claim), claim["spec"]["volumeName"])
+            lines.append(f"  {command}")
         click.echo("\n".join(lines), err=True)
 
 
