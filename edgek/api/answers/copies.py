@@ -67,6 +67,7 @@ class KeptVolume(TypedDict):
     volume: str
     node: str
     folder: NotRequired[str]  # if its folder is now stale
+    advisedNode: NotRequired[str]  # then, the node for `project move`; not in 2026.12.6
 
 
 Recovery = TypedDict(

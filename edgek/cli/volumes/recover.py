@@ -310,8 +310,10 @@ def _report(done: Recovery, place: FilesAddress, form: str) -> None:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
             if folder := escaped(kept.get("folder", "")):
                 output.write(f"The folder {folder} there is now stale: nothing uses it.\n")
-                move = f"edgek project move {place.namespace} {kept['node']}"
-                output.write(f"To bring the recovered data into that folder, run: {move}\n")
+                node = kept.get("advisedNode", kept["node"])
+                move = f"edgek project move {place.namespace} {node}"
+                where = "that folder" if node == kept["node"] else f"a folder on {node}"
+                output.write(f"To bring the recovered data into {where}, run: {move}\n")
         for other in done["elsewhere"]:
             name, node = f"{place.namespace}/{other}", copy["node"]
             output.write(

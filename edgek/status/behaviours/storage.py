@@ -20,7 +20,7 @@ from edgek.api.remedies.steps import Command, Step, Steps, edgek, remedy_of
 from edgek.api.stored import holds
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.claims import folder_claims, known_copies, matching, problems
+from edgek.controllers.claims import folder_claims, known_copies, matching, problems, stale_folders
 from edgek.controllers.claims.folders import is_abandoned, is_home, is_removed, stale
 from edgek.controllers.claims.planner import VolumePlanner
 from edgek.controllers.claims.protection import consumers
@@ -279,10 +279,11 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
 
     claim = claims.claim_of(now, snapshot)
     if claim and claim.folder():
-        here, there = (edgek("project", "move", claim.key.namespace, v.node()) for v in (now, old))
-        back = Step("bring the data back into it with", there)
-        stay = Step(f"give the project a folder on {now.node()} with", here)
-        return (back,) if now.node() == old.node() else (stay, back)
+        node = stale_folders.advised_node(now, old, snapshot)
+        go = edgek("project", "move", claim.key.namespace, node)
+        if node == old.node():
+            return (Step("bring the data back into it with", go),)
+        return (Step(f"give the project a folder on {node} with", go),)
     move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
     forget = Step("give it up for good with", command("delete", old.key), ", which keeps its files")
     return Step(f"bring the data back into it with `{move}`"), forget

@@ -20,7 +20,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.claims import folders, replicas
+from edgek.controllers.claims import folders, replicas, stale_folders
 from edgek.controllers.storage import (
     losses,
     move,
@@ -62,7 +62,7 @@ async def outcome_of(
     stale = folders.stale(claim, snapshot)
     rewritten = [v for v in before if v.is_folder() and all(v.key != s.key for s in stale)]
     left = (v for v in before if v.key.name != name and v not in rewritten)
-    kept = [_kept(volume, stale) for volume in left]
+    kept = [_kept(volume, claim, snapshot) for volume in left]
     stalls = (text for text, is_stalled in (move.state(v, snapshot) for v in bound) if is_stalled)
     beside = move_checks.with_companions(bound, snapshot, anywhere=True)
     apart_keys = [volume.claim_key() for volume in beside if volume.node() != copy.node]
@@ -91,11 +91,16 @@ def earlier_gaps(project: str, copy: KnownCopy, snapshot: Snapshot) -> list[str]
     return [losses.span(losses.Gap("", gap.since, gap.until)) for gap in gaps]
 
 
-def _kept(volume: PersistentVolume, stale: Sequence[PersistentVolume]) -> answers.KeptVolume:
-    """Describe a former volume of the claim, with its folder if that is among the `stale` ones."""
+def _kept(
+    volume: PersistentVolume, claim: PersistentVolumeClaim, snapshot: Snapshot
+) -> answers.KeptVolume:
+    """Describe a former volume of the claim, with its folder if that is now stale."""
     kept: answers.KeptVolume = {"volume": volume.key.name, "node": volume.node()}
-    if any(each.key == volume.key for each in stale):
+    stale = next((old for old in folders.stale(claim, snapshot) if old.key == volume.key), None)
+    if stale is not None:
         kept["folder"] = volume.data_path()
+        if present := claims.volume_of(claim, snapshot):
+            kept["advisedNode"] = stale_folders.advised_node(present, stale, snapshot)
     return kept
 
 

@@ -1,5 +1,6 @@
 """`edgek node failover`, `project move --back` and `volume recover`, after the loss of n1."""
 
+import re
 from unittest.mock import patch
 
 import pytest
@@ -95,6 +96,23 @@ def test_a_replica_is_promoted_only_with_force_and_the_old_volume_is_kept(site):
     assert shop.data("db") == db & saved
     assert db & lost
     assert db <= drive.read(old)
+
+
+def test_recover_and_status_advise_the_same_move(site):
+    def advised(text):
+        return set(re.findall(r"edgek project move shop (n\d)", text))
+
+    lose_host(site)
+
+    said = site.run(f"edgek volume recover {FILES} --from replica -n shop --force")
+
+    status = "edgek status -o json"
+    assert advised(said) == {site.shop.volume(FILES).node()}
+    site.run("edgek project dismiss shop")
+    assert advised(site.attempt(status).output) == advised(said)
+    site.switch_on("n1")
+    site.run("edgek project dismiss shop")
+    assert advised(site.attempt(status).output) == {"n1"}
 
 
 def test_force_does_not_replace_the_intact_volume_of_a_host_that_answers(site):

@@ -11,7 +11,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.claims import folders, known_copies, replicas
+from edgek.controllers.claims import folders, known_copies, replicas, stale_folders
 from edgek.controllers.settled import UNSETTLED, Caution, Explanation, Verdict
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
@@ -142,7 +142,9 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
         steps = (Step("put its present data there with", back),)
         remedy = steps[0].text()
     elif not volume.is_folder():
-        remedy, steps = f"{stay.text()}, or move it back with `{back}`", (stay, leave)
+        goes_back = stale_folders.advised_node(volume, old, snapshot) == old.node()
+        steps = (Step("move it back with", back) if goes_back else stay,)
+        remedy = steps[0].text()
     else:
         remedy = (
             f"move it back with `{back}`, or give that up with `{forget}`, which keeps the files"
