@@ -109,7 +109,7 @@ def lost_since(
     if not is_taken:
         # The copy also lacks what its own recovery left out, and the other side of a partition may
         # have gone on with that.
-        began = _began(own) if own is not None else copy.time or now
+        began = began_at(own) if own is not None else copy.time or now
         before = (loss for loss in losses.of(claim) if int(loss.until) <= began)
         ends += [loss.since for loss in before if loss.copy != copy.name]
     return min(now - 1, *(promotion.complete_until(claim, end, now) for end in ends))
@@ -134,17 +134,17 @@ def _has_diverged(released: PersistentVolume) -> bool:
         return False
     # A folder that a move has left keeps neither mark.
     was_known = pv.ACCOUNTED_UNTIL in marks or pv.DISCARD in marks or released.is_folder()
-    return _began(released) > _made(released) or not was_known
+    return began_at(released) > _made(released) or not was_known
 
 
 def _made(volume: PersistentVolume) -> float:
     """Return when the volume got its first data. After a restore in place, that is its time."""
     if rewinds.last_target(volume) or (volume.is_folder() and folders.is_moved(volume)):
-        return _began(volume)
+        return began_at(volume)
     return created_at(volume)
 
 
-def _began(volume: PersistentVolume) -> float:
+def began_at(volume: PersistentVolume) -> float:
     """Return when the volume last became its claim's."""
     word = volume.metadata.annotations.get(pv.REPLACED, "").partition(" ")[0]
     return max(int(word) if word.isdecimal() else 0, created_at(volume))

@@ -121,10 +121,13 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Verdict:
     if waiting := _waiting(replica, volume, snapshot, now, since_s):
         return waiting
     if copy is None or copy.epoch < volume.epoch():
+        from edgek.controllers.storage import recovery  # An idle agent does not need its memory.
+
+        due_s = min(made_s, max(0.0, now - recovery.began_at(volume)))
         which = " of the claim's new volume" if copy else ""
         fact = ": making the first copy of its present data"
         words = replica_checks.told(replica, snapshot, fact)
-        return Verdict(SETTLING, f"making the first copy{which}", since_s, told=words)
+        return Verdict(SETTLING, f"making the first copy{which}", due_s, told=words)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:
         grace_s = snapshot.presence.stable_in_s(PATIENCE_S, now)  # A host may just have returned.

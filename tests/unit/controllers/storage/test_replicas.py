@@ -108,6 +108,22 @@ def test_two_replicas_of_a_claim_use_different_nodes():
     assert (target(bench)[0], target(bench, "third")[0]) == ("n3", "n1")
 
 
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_a_first_copy_is_timed_from_the_start_of_the_claims_new_volume(has_copy):
+    bench = running()
+    bench.advance(90)
+    if has_copy:
+        copied(bench, age_s=60)
+    new = switch.successor(current(bench), "n1", bench.snapshot)
+    bench.commit(*switch.switch([new], bench.snapshot, keep=True))
+    bench.advance(3)
+
+    verdict = registry.settled(replica(bench), bench.snapshot, bench.now)
+
+    assert verdict.reason.startswith("making the first copy")
+    assert verdict.since_s == pytest.approx(3, abs=1)
+
+
 def test_it_is_unsettled_when_a_pass_fails_or_the_copy_is_too_old():
     bench = running(interval="1m")
     assert state(bench, replica(bench)).startswith("Settling: making the first copy")
