@@ -9,6 +9,7 @@ import re
 
 import pytest
 
+from edgek.api.kinds.pod_state import STOPPED
 from tests.installed.harness import cache, environments
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
@@ -73,13 +74,18 @@ def test_a_stopped_project_outlasts_a_power_cut_and_starts_in_order(host):
         found = host.get("deploy -n blog")["items"]
         return {it["metadata"]["name"]: it["status"].get("readyReplicas", 0) for it in found}
 
+    def reasons() -> list[str]:
+        return [pod["status"].get("reason") for pod in host.get("pods -n blog")["items"]]
+
     host.run("edgek apply -f /home/blog --wait; edgek scale -n blog deploy/app --replicas 2")
+    host.settle()
+    host.run("sync")  # The database's image does not sync the configuration that it has written.
     host.run("edgek stop -n blog --all")
-    assert not host.get("pods -n blog")["items"]
+    assert reasons() == [STOPPED] * 6
     host.cut_power_and_boot()
     until(lambda: host.find("nodes"), "the agent", PATIENCE_S)
     host.settle()
-    assert not host.get("pods -n blog")["items"]
+    assert reasons() == [STOPPED] * 6
     # The log is followed from before the services that wait for others have started.
     follow = "edgek logs -n blog --all -f --timestamps > log & trap 'kill $!' EXIT"
     wait = "timeout 60 sh -c 'until grep -q app].*HEAD log; do sleep 0.2; done'"
