@@ -12,11 +12,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from edgek.api.kinds.pod_state import ended_at, is_deleting
+import trio
+
+from edgek.api.kinds.pod_state import ended_at, is_deleting, is_final
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.logs.origin import Origin, origin_of
+from edgek.pods.reporting.status_writer import StatusWriter
 from edgek.pods.worker import PodWorker
 
 # Podman has 2,048 locks, and rewrites its list of containers at each creation. A pod counts as one
@@ -36,9 +39,12 @@ class _Retired(NamedTuple):
 
 
 class FinishedPods:
-    def __init__(self, deps: Dependencies, begin: Callable[[Pod, Origin | None], None]) -> None:
+    def __init__(
+        self, deps: Dependencies, nursery: trio.Nursery, begin: Callable[[Pod, Origin | None], None]
+    ) -> None:
         """`begin` starts the worker of a retired pod."""
         self._deps = deps
+        self._nursery = nursery
         self._begin = begin
         self._kept: dict[PodWorker, _Kept] = {}
         self._retired: dict[ObjectKey, _Retired] = {}
@@ -58,8 +64,8 @@ class FinishedPods:
     def worker_ended(self, worker: PodWorker) -> None:
         self._kept.pop(worker, None)
         self._deleting.discard(worker.state.uid)
-        if worker.retirement.is_complete:
-            self.follow(worker.state.pod, worker.state.origin)
+        if worker.retirement.retired is not None:
+            self.follow(worker.retirement.retired, worker.state.origin)
         self.begin_deletions()
 
     def follow(self, pod: Pod, origin: Origin | None = None) -> None:
@@ -74,9 +80,29 @@ class FinishedPods:
 
     def changed(self, key: ObjectKey) -> None:
         retired = self._retired.get(key)
-        if retired is not None and self._must_go(retired.pod):
+        if retired is None:
+            return
+        if self._must_go(retired.pod):
             self._deleted[retired.pod.metadata.uid or ""] = self._retired.pop(key)
             self.begin_deletions()
+            return
+        found = self._deps.snapshot.find(key)
+        if isinstance(found, Pod) and self.is_retired(found) and not is_final(found):
+            self._nursery.start_soon(self._restore_status, retired.pod)
+
+    def is_retired(self, pod: Pod) -> bool:
+        """Return whether the pod has finished and has no worker, whatever its status says now."""
+        known, uid = self._retired.get(pod.key), pod.metadata.uid
+        return uid in self._deleted or (known is not None and known.pod.metadata.uid == uid)
+
+    async def _restore_status(self, pod: Pod) -> None:
+        """Store the final status again, after a merge has undone it."""
+        writer = StatusWriter(pod.key, pod.metadata.uid or "", self._deps.store)
+        writer.publish(pod.status)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(writer.run)
+            await writer.wait_committed()
+            nursery.cancel_scope.cancel()
 
     def _must_go(self, pod: Pod) -> bool:
         found, uid = self._deps.snapshot.find(pod.key), pod.metadata.uid or ""

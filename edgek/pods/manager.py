@@ -270,7 +270,7 @@ class _PodManager:
             needs=self._image_needs,
         )
         self._image_peers = peers
-        self._finished = FinishedPods(deps, self._begin_retired)
+        self._finished = FinishedPods(deps, nursery, self._begin_retired)
         self._node: Node | None = None  # this host's, as of its last change
         self._has_skipped = False  # A pod got no worker because the store was catching up.
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
@@ -550,6 +550,8 @@ class _PodManager:
         if is_final(pod):
             self._finished.follow(pod)  # Any remaining containers were adopted.
             return
+        if self._finished.is_retired(pod):
+            return  # A merge has undone its status.
         if self._deps.snapshot.presence.behind:
             self._has_skipped = True
             return
@@ -617,9 +619,8 @@ class _PodManager:
 
     def _begin_retired(self, pod: Pod, known: origin.Origin | None) -> None:
         uid = pod.metadata.uid or ""
-        if uid not in self._pods.workers:  # A merge may have undone its status.
-            self._begin(uid, pod, ())
-            self._pods.workers[uid].state.origin = known
+        self._begin(uid, pod, ())
+        self._pods.workers[uid].state.origin = known
 
     def _begin(self, uid: str, pod: Pod, listed: Iterable[Listed], *, left: bool = False) -> None:
         worker = self._pods.workers[uid] = PodWorker(uid, self._deps, pod)

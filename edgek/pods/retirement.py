@@ -30,32 +30,32 @@ class Retirement:
         self._state, self._deps, self._sandbox, self._writer = state, deps, sandbox, writer
         self.on_finished: Callable[[], None] | None = None  # It is called once.
         self.is_wanted = False
-        self.is_complete = False  # The pod needs no worker until its deletion.
+        self.retired: Pod | None = None  # with its final status, once it needs no worker
         self._has_only_files = False
-        self._may_complete = False
+        self._final: Pod | None = None  # the stored pod, while nothing of it is left to send
 
     def look(self, *, has_unsent: bool) -> bool:
         """Call it before each plan. Return whether `run` has something to do."""
         stored = self._state.stored(self._deps.snapshot)
         if stored is None or not _may_retire(stored) or self._state.is_active():
-            self._may_complete = False
+            self._final = None
             return False
         if report := self.on_finished:
             self.on_finished = None
             report()
-        self._may_complete = is_final(stored) and not has_unsent
-        return self.is_wanted and (self._may_complete or not self._has_only_files)
+        self._final = stored if is_final(stored) and not has_unsent else None
+        return self.is_wanted and (self._final is not None or not self._has_only_files)
 
     async def run(self) -> None:
         await self._writer.wait_committed()
         if not self._has_only_files:
             await self._sandbox.retire()
             self._has_only_files = True
-        if self._may_complete:
+        if (final := self._final) is not None:
             await self._writer.wait_committed()
-            if copied_to(self._state.pod):
+            if copied_to(final):
                 await self._deps.empty(self._state.uid)
-            self.is_complete = True
+            self.retired = final
 
 
 def _may_retire(pod: Pod) -> bool:

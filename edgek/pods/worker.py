@@ -854,7 +854,7 @@ class PodWorker:
 
     async def _retire(self) -> None:
         await self.retirement.run()
-        self._done = self.retirement.is_complete
+        self._done = self.retirement.retired is not None
 
     async def _finish(self) -> None:
         """Release the pod's resources and complete its deletion. Nothing runs any more."""

@@ -7,9 +7,10 @@ import pytest
 import trio
 
 from edgek.api import results
+from edgek.api.codec import unstructure_part
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE, ONE_OFF, STOP
-from edgek.cluster.store.api import Allocate, RaiseLevel
+from edgek.cluster.store.api import Allocate, PutStatus, RaiseLevel
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.mounts.prepare import empty_dir, pod_dir, run_pod_dir
 from edgek.host.runtime.podman import payload
@@ -127,6 +128,26 @@ async def test_the_status_stays_and_nothing_runs_again(rig, autojump_clock, nurs
     assert rig.status("failed") == status
     assert in_podman(rig) == with_worker(rig) == {*names}
     assert log(rig, "failed").read_text() == "output of failed"
+
+
+@pytest.mark.parametrize("policy", ["Never", "OnFailure"])
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_final_status_that_a_merge_undoes_is_stored_again(
+    rig, autojump_clock, nursery, policy, restarts
+):
+    id = await start(rig, "fit", restartPolicy=policy)
+    undo = PutStatus(rig.pod("fit").key, unstructure_part(rig.status("fit")))
+    rig.runtime.finish(id)
+    await rig.until_phase("fit", "Succeeded")
+    status = rig.status("fit")
+    names = await sweep(rig, KEPT)
+    await rig.until(lambda: "fit" not in with_worker(rig))
+    if restarts:
+        await restart(rig, nursery)
+    rig.store.commit_now([undo])
+    await trio.sleep(10)
+    assert in_podman(rig) == with_worker(rig) == {*names}
+    assert rig.status("fit") == status
 
 
 async def test_the_next_agent_completes_an_interrupted_removal(rig, autojump_clock, nursery):
