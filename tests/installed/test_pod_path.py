@@ -175,33 +175,38 @@ def test_nat_is_refused_and_a_vpn_is_then_chosen(site, internet, tmp_path):
         attic.settle()
 
 
-def test_the_release_is_refused_behind_nat_until_the_named_ports_are_forwarded(site, internet):
+@pytest.fixture(scope="module")
+def pair(site: Site) -> Site:
+    """The same hosts, of which `attic` and `shed` are members and share a switch. A cluster admits
+    the release only while a member has it, so `shed` is the founder."""
     attic, _, shed = site
-    internet.serve_switch(attic)
-    home = internet.add_home(shed, HOME, PUBLIC)
-    with visiting(attic, shed):
-        refusal = join(shed, attic, exit_code=1)
-        assert "behind NAT" in refusal
-        assert list(attic.members()) == ["attic"]
+    shed.run("edgek apply -f -", pod_paths.WEB)
+    join(attic, shed)
+    assert_pods_talk(attic, shed)
+    return site
 
-        ports = re.search(f"forward (.*) from {PUBLIC} to shed", refusal)[1]
+
+def test_the_release_is_refused_behind_nat_until_the_named_ports_are_forwarded(
+    boot, pair, internet
+):
+    attic, _, shed = pair
+    barn = boot("barn")
+    pod_paths.install(barn, is_released=True)
+    internet.serve_switch(attic, shed)
+    home = internet.add_home(barn, HOME, PUBLIC)
+    with visiting(attic, barn):
+        refusal = join(barn, attic, exit_code=1)
+        assert "behind NAT" in refusal
+        assert sorted(attic.members()) == ["attic", "shed"]
+
+        ports = re.search(f"forward (.*) from {PUBLIC} to barn", refusal)[1]
         for protocols, port in re.findall(r"((?:TCP|UDP)(?: and UDP)?) (\d+)", ports):
             for protocol in protocols.lower().split(" and "):
                 home.forward_port(protocol, int(port), HOME)
-        join(shed, attic)
-        assert_pods_talk(attic, shed)
-        assert REACHES.format("attic", "shed") in said(attic, "edgek why node/shed")
+        join(barn, attic)
+        assert_pods_talk(attic, barn)
+        assert REACHES.format("attic", "barn") in said(attic, "edgek why node/barn")
         attic.settle()
-
-
-@pytest.fixture(scope="module")
-def pair(site: Site) -> Site:
-    """The same hosts, of which `attic` and `shed` are members and share a switch."""
-    attic, _, shed = site
-    shed.run("systemctl restart edgek")
-    join(shed, attic)
-    assert_pods_talk(attic, shed)
-    return site
 
 
 def test_a_closed_tunnel_port(pair, internet):
@@ -260,16 +265,17 @@ def test_a_black_hole_for_large_packets(pair, internet):
 
 
 @needs_vpn
-def test_nat_is_told_after_the_release_has_admitted_a_host(pair, internet, tmp_path):
+def test_nat_is_told_after_a_member_has_moved_behind_it(pair, internet, tmp_path):
     attic, cellar, shed = pair
     shed.run("edgek node remove attic --yes --force")  # The VPN has two ends.
     attic.shut_down()
-    internet.serve_switch(shed)
-    internet.add_home(cellar, HOME, PUBLIC)
     with ExitStack() as later, visiting(shed, cellar):
-        joined = join(cellar, shed)
+        join(cellar, shed)
+        assert_pods_talk(shed, cellar)
+        internet.serve_switch(shed)
+        internet.add_home(cellar, HOME, PUBLIC)
+        cellar.run("systemctl restart edgek")
         facts = "behind NAT", "connect the hosts by a VPN, set node_ip"
-        assert all(it in joined for it in (NO_PATH.format("cellar", "shed"), *facts)), joined
         assert RunningPod(cellar).reaches(RunningPod(shed)) == NOTHING
         assert_is_told(cellar, shed, "no-path", NO_PATH, *facts)
 
