@@ -264,6 +264,10 @@ class Addresses:
     def release(self, uid: str) -> None:
         self._held.pop(uid, None)
 
+    def note_end(self, pod: Pod) -> None:
+        """Keep the address of a pod that is removed for its service, if the pod still holds it."""
+        self.kept.note(pod, self._held.get(pod.metadata.uid or "", ""), ends=True)
+
     def every(self, pod: Pod, address: str) -> tuple[str, ...]:
         """Return the IPv4 address and, on a dual-stack pod network, the matching IPv6 address."""
         if pod.spec.host_network or self._network is None:

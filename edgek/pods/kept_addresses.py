@@ -32,9 +32,12 @@ class KeptAddresses:
         return [address for address, owner in reversed(self.owners.items()) if owner == service]
 
     def note(self, pod: Pod, address: str, *, ends: bool = False) -> None:
-        """Record that the pod has the address, or with `ends` that it was the last to use it."""
-        service = _service(pod)
-        if not address or (not service if ends else self.owners.get(address, "") == service):
+        """Record that the pod has the address, or with `ends` that it was the last to use it.
+
+        An end changes no owner, because a finished pod's address may have been given to another."""
+        service, owner = _service(pod), self.owners.get(address, "")
+        is_news = (bool(service) and owner in ("", service)) if ends else owner != service
+        if not address or not is_news:
             return
         self.owners.pop(address, None)
         self.owners |= {address: service} if service else {}

@@ -40,7 +40,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import references
 from edgek.api.policies import WorkloadPolicy
-from edgek.api.results import is_copying
+from edgek.api.results import is_copying, is_off_network
 from edgek.api.stored import digests, saved_config
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache.cache import Cache
@@ -628,7 +628,7 @@ class _PodManager:
         worker.retirement.on_finished = partial(self._finished.keep, worker)
         if self._pods.closing:
             worker.close(self._pods.closing, trio.current_time())
-        if not is_terminal(pod):
+        if not is_off_network(pod):
             self._deps.addresses.kept.note(pod, pod.status.pod_ip or "")
         for other in self._pods.workers.values():
             if other is not worker and may_conflict(pod, other.state.pod):

@@ -864,7 +864,7 @@ class PodWorker:
         if self.keep_logs is not None:
             await self.keep_logs(state)
         await self._deps.clear(state.uid)
-        self._deps.addresses.kept.note(state.pod, state.address, ends=True)
+        self._deps.addresses.note_end(state.pod)
         found = self._deps.snapshot.find(state.key)
         mine = isinstance(found, Pod) and not self._is_elsewhere(found)
         if found is not None and found.metadata.uid == state.uid and mine:

@@ -16,6 +16,7 @@ from edgek.host.mounts.prepare import empty_dir, pod_dir, run_pod_dir
 from edgek.host.runtime.podman import payload
 from edgek.pods import finished
 from edgek.pods.files import PodFiles
+from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.sandbox import LIGHT_LEVEL
 from tests.shell.pods.test_results import claim as claim
 from tests.support.pods.podman_rig import NODE, Rig, pod_document
@@ -217,8 +218,9 @@ async def test_results_arrive_without_the_containers(
     assert log(rig, "fit").read_text() == "output of fit"
 
 
-async def test_pods_that_wait_for_their_claim_do_not_fill_the_block(rig, autojump_clock, claim):
-    rig.store.commit_now([Allocate(ObjectKey("Node", "", NODE), {"spec.podCIDR": "10.42.0.0/29"})])
+async def test_pods_that_wait_for_their_claim_do_not_fill_the_block(
+    rig, autojump_clock, claim, small_block
+):
     names = [f"fit-{index}" for index in range(8)]
     for name in names:
         rig.runtime.finish(await start(rig, name, **WITH_RESULTS))
@@ -248,3 +250,45 @@ async def test_a_finished_compose_run_is_retired(rig, autojump_clock, monkeypatc
     await rig.until_phase("db-run", "Succeeded")
     names = await sweep(rig, KEPT)
     await rig.until(lambda: with_worker(rig) == in_podman(rig) == {*names})
+
+
+async def reuse_address(rig, name):
+    """Give the address of a pod that has ended to a Compose service. Return both."""
+    address, names = rig.status(name).pod_ip, await sweep(rig, KEPT)
+    await rig.until(lambda: in_podman(rig) == {*names})
+    services = [f"web-{index}" for index in range(5)]
+    for service in services:
+        await start(rig, service, {"labels": {COMPOSE_SERVICE: service}}, restartPolicy="Always")
+    (owner,) = (service for service in services if rig.status(service).pod_ip == address)
+    return address, owner
+
+
+@pytest.fixture
+def small_block(rig):
+    """It has five addresses."""
+    rig.store.commit_now([Allocate(ObjectKey("Node", "", NODE), {"spec.podCIDR": "10.42.0.0/29"})])
+
+
+async def test_a_retired_pods_deletion_leaves_its_reused_address(
+    rig, autojump_clock, monkeypatch, small_block
+):
+    monkeypatch.setattr("edgek.pods.state.PodState.awaits_client", lambda state: False)
+    metadata = {"labels": {COMPOSE_SERVICE: "db"}, "annotations": {ONE_OFF: "keep"}}
+    rig.runtime.finish(await start(rig, "db-run", metadata))
+    await rig.until_phase("db-run", "Succeeded")
+    address, owner = await reuse_address(rig, "db-run")
+    rig.delete("db-run")
+    await rig.until(lambda: rig.pod("db-run") is None)
+    assert KeptAddresses(rig.config.run_dir).owners.get(address) == f"default/{owner}"
+
+
+async def test_a_copying_pods_adoption_leaves_its_reused_address(
+    rig, autojump_clock, nursery, claim, small_block
+):
+    rig.runtime.finish(await start(rig, "fit", **WITH_RESULTS))
+    await rig.until(lambda: results.has_only_results(rig.pod("fit")))
+    address, owner = await reuse_address(rig, "fit")
+    rig.delete(owner)
+    await rig.until(lambda: rig.pod(owner) is None)
+    await restart(rig, nursery)
+    assert KeptAddresses(rig.config.run_dir).owners.get(address) == f"default/{owner}"
