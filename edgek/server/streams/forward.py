@@ -202,7 +202,7 @@ async def _bridge(
 
     async with _connected(context, request, node, raw or _upgrade_headers(subprotocol)) as http:
         if http.state.their_state is not h11.SWITCHED_PROTOCOL:
-            raise PeerUnavailable(f"ask node {node}: it did not open a WebSocket")
+            raise PeerUnavailable(f"ask node {node}: it did not upgrade the connection")
         ahead = http.state.trailing_data[0]
         far = RawSocket(http.stream, ahead) if raw else WebSocket(http.stream, ahead, client=True)
         if not await _pump(client, far) and needs_status:

@@ -22,7 +22,6 @@ from edgek.storage.trees.errors import shortened
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import CHUNK_BYTES, Failed, Wire
 
-STALL_S = 60.0  # for which a sender may be silent. The namespace's other transfers wait meanwhile.
 _SLOWEST_BYTES_PER_S = 2 << 20  # at which a sender compares its files
 
 
@@ -39,7 +38,7 @@ class _Stdin(io.RawIOBase):
 
     def expect(self, compared_bytes: int) -> None:
         """Limit the silence of a sender that may have to read this much first."""
-        self._limit_s = STALL_S + compared_bytes / _SLOWEST_BYTES_PER_S
+        self._limit_s = sender.STALL_S + compared_bytes / _SLOWEST_BYTES_PER_S
 
     def readinto(self, buffer: Any) -> int:
         if not select.select([0], [], [], self._limit_s)[0]:

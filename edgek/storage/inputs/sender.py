@@ -26,6 +26,7 @@ Progress = Callable[[int, int], None]  # done and total bytes of the files that 
 
 PROTOCOL = "edgek-inputs/1"
 UPGRADE = ("connection", "Upgrade"), ("upgrade", PROTOCOL)  # of an upload's request and its answer
+STALL_S = 60.0  # for which a sender may be silent. The namespace's other transfers wait meanwhile.
 
 file_digest = digest_file.digest_of
 
