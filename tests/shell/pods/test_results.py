@@ -13,36 +13,14 @@ from edgek.cluster.store.api import Create, Delete, key_in
 from edgek.controllers.jobs.pods import has_succeeded
 from edgek.controllers.nodes.disk_pressure import evicted
 from edgek.controllers.runtime.writes import put_status
-from edgek.errors import Unavailable
 from edgek.host.mounts.prepare import empty_dir
 from edgek.host.runtime.model import Phase
 from edgek.pods import results_copy, worker
 from edgek.pods.eviction.state import Eviction
 from edgek.pods.results import RESUMED_S
 from edgek.util import atomic
+from tests.shell.pods.results_claim import claim as claim
 from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
-
-
-class Claim:
-    def __init__(self):
-        self.refusal = Unavailable("its host is off", hint="try again")
-        self.folders = []
-
-    async def copy(self, pod, deps, folder, on_accepted):
-        assert not any(c.state.running for c in pod.status.container_statuses)
-        assert all(c.image_id for c in pod.status.container_statuses)
-        assert empty_dir(deps.config, pod.metadata.uid, "out").is_dir()
-        await trio.lowlevel.checkpoint()
-        if self.refusal:
-            raise self.refusal
-        self.folders.append(folder)
-
-
-@pytest.fixture
-def claim(monkeypatch):
-    monkeypatch.setattr(results_copy, "copy", (made := Claim()).copy)
-    monkeypatch.setattr(atomic, "sync_file_system", lambda path: None)
-    return made
 
 
 async def started(folder, nursery, restart="Never", **spec):

@@ -18,7 +18,7 @@ from edgek.pods import finished
 from edgek.pods.files import PodFiles
 from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.sandbox import LIGHT_LEVEL
-from tests.shell.pods.test_results import claim as claim
+from tests.shell.pods.results_claim import claim as claim
 from tests.support.pods.podman_rig import NODE, Rig, pod_document
 
 KEPT = 2

@@ -8,6 +8,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cli.compose.stopping import down
 from edgek.cli.projects import remove
+from edgek.client import caller
 from edgek.client.console import Undecided
 from edgek.procedures import unsent_results
 from edgek.procedures.remove import planning, report
@@ -30,6 +31,7 @@ def client_with_sender(claim, phase="Running", node="bench"):
 
 @pytest.fixture(autouse=True)
 def without_removal(monkeypatch):
+    monkeypatch.setattr(caller, "current", caller.Caller())  # Importing the CLI's root sets it.
     monkeypatch.setattr(down, "_remove", Mock(side_effect=Removing))
     monkeypatch.setattr(down.services, "listed", lambda _: [])
 

@@ -4,6 +4,7 @@ import click
 import pytest
 
 from edgek.cli.volumes import recover
+from edgek.client import caller
 from edgek.client.console import Undecided
 from edgek.client.failure import Failure
 from tests.support.storage.copy_answers import catalogue, listed_copy, recovery
@@ -67,6 +68,7 @@ def test_a_lone_doubtful_copy_is_taken_only_by_its_name(monkeypatch, kind, yes):
         taken.append(query["from"])
         return recovery(item)
 
+    monkeypatch.setattr(caller, "current", caller.Caller())  # Importing the CLI's root sets it.
     monkeypatch.setattr(recover, "_listing", lambda *_: catalogue([item]))
     monkeypatch.setattr(recover.snapshots, "run", run)
 
