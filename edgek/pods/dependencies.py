@@ -325,8 +325,8 @@ class Addresses:
     def _finished(self) -> set[str]:
         """Return the UIDs of the pods that have left the network and can never run again."""
         pods = self._cache.snapshot.on_node(self._config.node_name)
-        takes_copying = self._store.level >= OFF_NETWORK_LEVEL
-        done = (p for p in pods if is_final(p) or (takes_copying and has_only_results(p)))
+        may_reuse_while_copying = self._store.level >= OFF_NETWORK_LEVEL
+        done = (p for p in pods if is_final(p) or (may_reuse_while_copying and has_only_results(p)))
         ended = {pod.metadata.uid or "" for pod in done}
         return ended - self._network.attached().keys() if self._network else ended
 

@@ -48,7 +48,7 @@ class FinishedPods:
         self._begin = begin
         self._kept: dict[PodWorker, _Kept] = {}
         self._retired: dict[ObjectKey, _Retired] = {}
-        self._deleted: dict[str, _Retired] = {}  # by uid; they wait for a worker
+        self._awaiting_deletion: dict[str, _Retired] = {}  # by uid; each needs a worker
         self._deleting: set[str] = set()  # the uids of those that have got one
 
     def keep(self, worker: PodWorker) -> None:
@@ -70,7 +70,7 @@ class FinishedPods:
 
     def follow(self, pod: Pod, origin: Origin | None = None) -> None:
         """Wait for the deletion of a finished pod that has no worker."""
-        if pod.metadata.uid in self._deleted:
+        if pod.metadata.uid in self._awaiting_deletion:
             return
         known = self._retired.get(pod.key)
         if known is not None and known.pod.metadata.uid == pod.metadata.uid:
@@ -83,7 +83,7 @@ class FinishedPods:
         if retired is None:
             return
         if self._must_go(retired.pod):
-            self._deleted[retired.pod.metadata.uid or ""] = self._retired.pop(key)
+            self._awaiting_deletion[retired.pod.metadata.uid or ""] = self._retired.pop(key)
             self.begin_deletions()
             return
         found = self._deps.snapshot.find(key)
@@ -93,7 +93,9 @@ class FinishedPods:
     def is_retired(self, pod: Pod) -> bool:
         """Return whether the pod has finished and has no worker, whatever its status says now."""
         known, uid = self._retired.get(pod.key), pod.metadata.uid
-        return uid in self._deleted or (known is not None and known.pod.metadata.uid == uid)
+        return uid in self._awaiting_deletion or (
+            known is not None and known.pod.metadata.uid == uid
+        )
 
     async def _restore_status(self, pod: Pod) -> None:
         """Store the final status again, after a merge has undone it."""
@@ -114,7 +116,7 @@ class FinishedPods:
         """The latest goes first, so that a pod whose name is needed does not wait for a Job's."""
         if self._deps.snapshot.presence.behind:
             return
-        while self._deleted and len(self._deleting) < DELETIONS_MAX:
-            uid, retired = self._deleted.popitem()
+        while self._awaiting_deletion and len(self._deleting) < DELETIONS_MAX:
+            uid, retired = self._awaiting_deletion.popitem()
             self._deleting.add(uid)
             self._begin(retired.pod, retired.origin)

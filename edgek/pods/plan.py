@@ -467,7 +467,7 @@ def _replace_network(
     if _backs_off(draft, client, newest, backoff):
         return
     draft.waiting[client.name] = WaitingReason("ContainerCreating", "it gets a new network")
-    if not alive and not any(t.startswith("container ") for t in draft.inputs.busy):
+    if not alive and not draft.is_busy("container "):
         draft.do(ResetSandbox() if keeps_containers(pod) else RemoveSandbox())
 
 
@@ -495,8 +495,7 @@ def _hold(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
 def _stop(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
     """End the containers as for a deletion, and then release what the pod holds."""
     alive = _end_all(draft, pod, observed, grace_s(pod), 0.0, STOPPED)
-    busy = any(t.startswith(("container ", "sandbox", "prepare")) for t in draft.inputs.busy)
-    if not (alive or busy or draft.inputs.released):
+    if not (alive or draft.is_busy("container ", "sandbox", "prepare") or draft.inputs.released):
         draft.do(Release())
 
 
@@ -509,8 +508,7 @@ def _terminate(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
     began = inputs.deleting_since if inputs.deleting_since is not None else inputs.now
     signal_at = began if inputs.gone or not inputs.serving else drained_at(inputs, began, grace)
     alive = _end_all(draft, pod, observed, grace, signal_at)
-    busy = any(t.startswith(("container ", "sandbox")) for t in inputs.busy)
-    if alive or busy:
+    if alive or draft.is_busy("container ", "sandbox"):
         return  # a call in progress may still start something; plan again after it
     if observed.sandbox is not None:
         draft.do(RemoveSandbox())
@@ -554,12 +552,10 @@ def _finish(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
     alive = _end_all(draft, pod, observed, grace_s(pod), 0.0)  # only sidecars can still run
     sandbox = observed.sandbox
     if draft.inputs.retires:
-        busy = any(t.startswith(("container ", "sandbox", "prepare")) for t in draft.inputs.busy)
-        if not alive and not busy:
+        if not alive and not draft.is_busy("container ", "sandbox", "prepare"):
             draft.do(Retire())
     elif evicted:
-        busy = any(t.startswith(("container ", "sandbox")) for t in draft.inputs.busy)
-        if sandbox is not None and not alive and not busy:
+        if sandbox is not None and not alive and not draft.is_busy("container ", "sandbox"):
             draft.do(RemoveSandbox())
     elif sandbox is not None and sandbox.phase is Phase.RUNNING and not alive:
         draft.do(KillSandbox())
@@ -605,7 +601,7 @@ def _abandon_sandbox(draft: PlanBuilder, observed: ObservedPod, reason: str) -> 
             alive = True
             end(draft, c, reason, 0.0, 0.0)
         draft.waiting.setdefault(c.name, WaitingReason("ContainerCreating", reason))
-    if not alive and not any(t.startswith("container ") for t in draft.inputs.busy):
+    if not alive and not draft.is_busy("container "):
         draft.do(RemoveSandbox())
 
 

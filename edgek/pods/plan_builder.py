@@ -31,6 +31,10 @@ class PlanBuilder:
             self.actions.append(action)
         return True
 
+    def is_busy(self, *prefixes: str) -> bool:
+        """Return whether an action is in progress whose target has one of these prefixes."""
+        return any(target.startswith(prefixes) for target in self.inputs.busy)
+
     def done(self) -> PodPlan:
         return PodPlan(
             actions=tuple(self.actions),

@@ -31,7 +31,7 @@ class Retirement:
         self.on_finished: Callable[[], None] | None = None  # It is called once.
         self.is_wanted = False
         self.retired: Pod | None = None  # with its final status, once it needs no worker
-        self._has_only_files = False
+        self._has_removed_containers = False
         self._final: Pod | None = None  # the stored pod, while nothing of it is left to send
 
     def look(self, *, has_unsent: bool) -> bool:
@@ -44,13 +44,13 @@ class Retirement:
             self.on_finished = None
             report()
         self._final = stored if is_final(stored) and not has_unsent else None
-        return self.is_wanted and (self._final is not None or not self._has_only_files)
+        return self.is_wanted and (self._final is not None or not self._has_removed_containers)
 
     async def run(self) -> None:
         await self._writer.wait_committed()
-        if not self._has_only_files:
+        if not self._has_removed_containers:
             await self._sandbox.retire()
-            self._has_only_files = True
+            self._has_removed_containers = True
         if (final := self._final) is not None:
             await self._writer.wait_committed()
             if copied_to(final):

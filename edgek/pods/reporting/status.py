@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from edgek.api.container import Container
 from edgek.api.kinds.pod import HEALTHY, PROBE_NOT_RUN, PROBE_REJECTED, PROBES_PASSING
-from edgek.api.kinds.pod_state import COMPLETED, LEASED, STOPPED, has_ended, has_stopped
+from edgek.api.kinds.pod_state import COMPLETED, LEASED, STOPPED, has_ended, is_final
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition, set_condition
 from edgek.api.pod import (
@@ -277,7 +277,7 @@ def _phase(
     apps: tuple[ContainerStatus, ...],
     inputs: StatusInputs,
 ) -> str:
-    if pod.status.phase in ("Succeeded", "Failed") and not has_stopped(pod):
+    if pod.status.phase and is_final(pod):
         return pod.status.phase  # final, as Kubernetes promises
     if inputs.stopped:
         return "Succeeded"
