@@ -232,7 +232,7 @@ async def test_what_neither_exists_nor_has_a_past_is_not_found(tmp_path):
         said = await edgek("why", "deploy/collector", "-n", "bank", "--since", "12h", code=1)
         for part in ("not found", "in the namespace bank", "events are missing", "add -n shop"):
             assert part in said
-        assert "roof: off or out of reach" in await edgek(*WHY)
+        assert "roof while off or out of reach" in await edgek(*WHY)
         await it.put(workload("Deployment", "teller", "bank"))
         refused = await it.ask("vera", "GET", f"{PATH}/deployments/shop/teller?sinceSeconds=60")
         assert (refused.status, b"bank" in refused.body) == (404, False)
