@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from edgek.api import results
-from edgek.api.codec import structure_lenient
 from edgek.api.document import Doc
-from edgek.api.kinds.pod import Pod
 from edgek.api.meta import ObjectKey
 from edgek.client import kinds
 from edgek.client.console import Choice, Console, Question, decide
@@ -51,7 +48,15 @@ def _senders(client: Client, namespace: str) -> Iterator[Doc]:
     A placed pod counts even while it is Pending here: its host may have run it and gone off."""
     with tolerating("Forbidden"):
         for doc in client.get(kinds.find("pods").path(namespace))["items"]:
-            if doc["spec"].get("results"):
-                pod = structure_lenient({"apiVersion": "v1", "kind": "Pod"} | doc)
-                if isinstance(pod, Pod) and results.has_unsent(pod):
-                    yield doc
+            if doc["spec"].get("results") and _has_unsent(doc):
+                yield doc
+
+
+def _has_unsent(doc: Doc) -> bool:
+    # Loading the kinds would slow down every other deletion.
+    from edgek.api import results
+    from edgek.api.codec import structure_lenient
+    from edgek.api.kinds.pod import Pod
+
+    pod = structure_lenient({"apiVersion": "v1", "kind": "Pod"} | doc)
+    return isinstance(pod, Pod) and results.has_unsent(pod)
