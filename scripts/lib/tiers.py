@@ -20,7 +20,7 @@ HEADER = "# The seconds of each file's tests in CI. `scripts/test --record-durat
 COMPUTING = ("unit", "reference", "shell", "simulation")
 WHOLE_AGENTS = ("e2e", "installed")  # These always take long, and need the second tier's images.
 FIRST_SHARE = {"cores": 0.8, "hosts": 0.15}
-QUICK_SHARE = 0.1
+QUICK_SHARE = 0.07
 # A file has work for the long tier if it has long tests, or more seeds or examples to try.
 LONG = re.compile(r"mark\.long|^from (tests\.simulation\.(seeds|running)|hypothesis)\b", re.M)
 
