@@ -64,7 +64,8 @@ def start(node, namespace, name, digest):
         "containers": [container],
         "volumes": [{"name": "in", "inputs": {"digest": digest}}],
     }
-    meta = {"name": name, "namespace": namespace}
+    # A Job gets no pod while its home node is away, and one test switches the server off.
+    meta = {"name": name, "namespace": namespace, "annotations": {"edgek.dev/home": node.name}}
     spec = {"template": {"spec": pod}}
     node.apply(
         json.dumps({"apiVersion": "batch/v1", "kind": "Job", "metadata": meta, "spec": spec})
