@@ -183,6 +183,7 @@ def morning(boot) -> Morning:
 def wait_until_it_answers(host: Host) -> None:
     until(lambda: host.find("namespace field"), "the agent answers", PATIENCE_S)
     until(lambda: [*host.members().values()].count("alive") == 2, host.report, PATIENCE_S)
+    until(lambda: " is off" in host.attempt("edgek status -v").stdout, host.report, PATIENCE_S)
     runs = "edgek exec -n field deploy/collector -- true"
     until(lambda: not host.attempt(runs).returncode, host.report, PATIENCE_S)
 
