@@ -64,8 +64,7 @@ def start(node, namespace, name, digest):
         "containers": [container],
         "volumes": [{"name": "in", "inputs": {"digest": digest}}],
     }
-    # A Job gets no pod while its home node is away, and one test switches the server off.
-    meta = {"name": name, "namespace": namespace, "annotations": {"edgek.dev/home": node.name}}
+    meta = {"name": name, "namespace": namespace}
     spec = {"template": {"spec": pod}}
     node.apply(
         json.dumps({"apiVersion": "batch/v1", "kind": "Job", "metadata": meta, "spec": spec})
@@ -123,6 +122,8 @@ def test_an_upload_outlasts_a_power_cut_and_its_job_waits_for_the_host(lab, fold
     cluster("kill", server.name, name=NAME)
 
     start(bench, "default", "night", digest)
+    # The full-time host is the Job's home node, without which it gets no pod.
+    bench.edgek("annotate", "job/night", f"edgek.dev/home={bench.name}", "--overwrite")
     waits_with(bench, "default", f"they may be on {server.name}")
     cluster("restart", server.name, name=NAME)
 
