@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.controllers.networking import endpoints
 from edgek.controllers.runtime import loop
 from edgek.controllers.runtime.sharding import Ownership
@@ -32,7 +33,8 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         (replicaset, "lost_in_s", lambda pod, snapshot, now: None),
     ),
     "surplus is removed on the word of a node that is only just back": (
-        (replicaset, "is_unsure", lambda pod, presence: False),
+        # Two guards ask this, and either is enough here: `is_unsure` and `surplus.can_replace`.
+        (NodeLiveness, "unsure", lambda self: set()),
     ),
     "a stand-in is not told from the pods it stands in for": (
         (replicaset, "_unreplaced", lambda active, lost: []),

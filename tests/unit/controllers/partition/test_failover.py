@@ -77,6 +77,19 @@ def test_on_return_the_stand_in_goes_and_the_healthy_pod_stays(cluster):
     assert len(cluster.addresses()) == 3
 
 
+def test_a_stand_in_that_still_starts_stays_while_the_node_is_only_just_back(cluster):
+    before = {p.metadata.uid for p in cluster.live()}
+    cluster.away("n2")
+    cluster.advance(LOST_AFTER_S + 60)
+    assert [p.status.phase for p in cluster.live()].count("Pending") == 1
+    cluster.back("n2")
+    cluster.advance(BACK_S - 0.1)
+    assert len(cluster.live()) == 4, "the returned pod may only look ready"
+    cluster.everybody()
+    cluster.advance(BACK_S)
+    assert {p.metadata.uid for p in cluster.live()} == before
+
+
 def test_a_stand_in_that_found_no_node_gets_none_when_the_lost_one_returns():
     """Else both would run there for as long as nothing is surplus, on the same files."""
     cluster = Cluster()
