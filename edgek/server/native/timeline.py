@@ -17,6 +17,7 @@ from edgek.api.kinds.namespace import Namespace
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.cluster.cache import hosts
 from edgek.cluster.journal.occurrence import Past
 from edgek.controllers.access.authorizer import Access
 from edgek.controllers.settled import SETTLED, summarise
@@ -87,8 +88,8 @@ async def _answer(context: Context, route: ApiRoute, request: Request) -> Reply:
 
 
 def _is_absent_host(subject: ObjectKey, at: Moment) -> bool:
-    """A part-time host is Settled while it is off."""
-    return subject.kind == "Node" and closing.is_out_of_reach(subject.name, at.view)
+    """A part-time host is Settled while it is off, and before it is known to be on."""
+    return subject.kind == "Node" and not hosts.is_reachable(subject.name, at.view)
 
 
 def _since(query: Query, now: float) -> float:

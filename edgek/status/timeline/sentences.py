@@ -20,7 +20,7 @@ _OF_HOST = {
 }
 _GONE = {
     facts.SHUT_DOWN: "The host was shut down",
-    facts.PART_TIME: "The part-time host went silent, without a shutdown",
+    facts.PART_TIME: "The part-time host went silent",
 }
 _WHY_MOVED = {
     facts.SILENT: " because its host went silent",
@@ -138,12 +138,22 @@ def _change(it: Occurrence, name: str) -> str:
     return abridged(f"{who} {', and '.join(done) or f'changed {name}'}", 2 * MESSAGE_CHARS_MAX)
 
 
+def _going(it: Occurrence) -> str:
+    """A reporter that was not running or was cut off may have missed a shutdown."""
+    cause = it.facts.get(facts.CAUSE, "")
+    gone = _GONE.get(cause, "The host went silent")
+    if facts.UNSEEN in it.facts:
+        return f"{gone}, perhaps earlier"
+    if cause == facts.PART_TIME and facts.CUT_OFF not in it.facts:
+        return f"{gone}, without a shutdown"
+    return gone
+
+
 def _of_host(it: Occurrence) -> str:
     user = it.facts.get(facts.USER)
     match it.reason:
         case facts.HOST_GONE:
-            gone = _GONE.get(it.facts.get(facts.CAUSE, ""), "The host went silent")
-            return f"{gone}, perhaps earlier" if facts.UNSEEN in it.facts else gone
+            return _going(it)
         case facts.HOST_BACK:
             return "The host is back"
         case facts.BOOTED:

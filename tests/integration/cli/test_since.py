@@ -9,6 +9,7 @@ import pytest
 
 from edgek.api import event_facts as facts
 from edgek.api.answers.timeline import PATH
+from edgek.api.kinds.node import PART_TIME
 from edgek.api.meta import ObjectKey
 from edgek.cli.inspect import since
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
@@ -202,6 +203,30 @@ async def test_why_says_once_that_the_conditions_of_a_silent_host_are_unknown(tm
         it.world.cache.present(NodeLiveness(away={"n2": Away(at("04:00"))}))
         assert (await edgek("why", "node/n2")).count(" is Unknown") == 1
         assert (await edgek("why", "node/n2", "-v")).count(" is Unknown") >= len(kinds)
+
+
+async def test_a_part_time_host_that_has_not_answered_yet_is_not_just_settled(tmp_path):
+    status = {"conditions": [{"type": "Ready", "status": "True"}]}
+    merge = {"content-type": "application/merge-patch+json"}
+    why = ("why", "node/n2", "--since", "12h")
+    async with site(Night(), tmp_path) as (it, edgek):
+        await it.put(doc("Node", "n2", meta={"labels": {PART_TIME: "true"}}))
+        await it.ask("", "PATCH", "/api/v1/nodes/n2/status", {"status": status}, **merge)
+        assert "It is Settled now." in await edgek(*why)
+        it.world.cache.present(NodeLiveness(unknown=frozenset({"n2"})))
+        assert "Settled now: it is a part-time host, and has not answered" in await edgek(*why)
+        assert "no answer yet from n2" in await edgek("status")
+
+
+@pytest.mark.parametrize("doubt", ["", "unseen", "cut_off"])
+async def test_only_a_witness_of_its_going_says_that_a_host_was_not_shut_down(tmp_path, doubt):
+    night, more = Night(), {doubt: facts.TRUE} if doubt else {}
+    about = Subject("Node", "", "n2", "u")
+    night.add("03:00", "n1", about, facts.HOST_GONE, cause=facts.PART_TIME, **more)
+    async with site(night, tmp_path) as (_, edgek):
+        told = await edgek("why", "node/n2", "--since", "12h")
+    assert "The part-time host went silent" in told
+    assert ("without a shutdown" in told) == (not doubt)
 
 
 BACK_OFF = {"waiting": {"reason": "CrashLoopBackOff"}}

@@ -14,6 +14,7 @@ from edgek.cluster.cache.port_reports import PortReport
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.port_probe import CLOSED_PORTS, Finding
 from edgek.controllers.settled import (
+    SETTLED,
     SETTLING,
     UNSETTLED,
     Explanation,
@@ -29,6 +30,7 @@ MOMENT_S = 2.0  # A shorter suspicion changes no verdict.
 _RESTART = Command(("sudo", "systemctl", "restart", "edgek"))
 _NO_NAMES = "Containers there keep running, but cannot look up names."
 _NO_CONTACT = "it is on, but its agent is not in contact with the cluster"
+_NOT_HEARD = "has not answered since this host's agent started"
 _EFFECTS = {
     Finding.PEER_PORT: "Logs, exec and copies of images or data fail in that direction.",
     Finding.GOSSIP_PORT: "Hosts use that port to see which of them are alive.",
@@ -61,8 +63,10 @@ def with_doubts(verdict: Verdict, node: Node, snapshot: Snapshot, now: float) ->
         found = Verdict(SETTLING, _NO_CONTACT)
     elif state is HostState.SUSPECT:
         found = _of_suspect(verdict, name, snapshot, now)
-    elif state is HostState.UNKNOWN and not node.is_part_time():  # That one may well be off.
-        found = Verdict(SETTLING, "it has not answered since this host's agent started")
+    elif state is HostState.UNKNOWN and node.is_part_time():  # It may well be off.
+        found = Verdict(SETTLED, f"it is a part-time host, and {_NOT_HEARD}")
+    elif state is HostState.UNKNOWN:
+        found = Verdict(SETTLING, f"it {_NOT_HEARD}")
     else:
         return verdict
     return evolve(found, warnings=verdict.warnings)
