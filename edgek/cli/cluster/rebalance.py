@@ -33,7 +33,8 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
     It moves the pods of Deployments, ReplicaSets and ReplicationControllers. Only a cluster
     administrator may run it.
     """
-    client, deadline, said, moved = Client(), Deadline(timeout_s), "", False
+    client, deadline, said = Client(), Deadline(timeout_s), ""
+    moved = waited = False
     query = urlencode({"namespace": namespace} | ({"dryRun": "All"} if dry_run else {}))
 
     def advance() -> Doc:
@@ -41,6 +42,7 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
 
     for answer in poll(advance, deadline, every_s=POLL_S, first=advance()):
         moved |= bool(answer["moves"])
+        waited |= bool(answer["waiting"])
         output.write(
             "".join(f"{'would move' if dry_run else 'moving'} {m}\n" for m in answer["moves"])
         )
@@ -55,5 +57,11 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
     if answer["unfinished"] and not dry_run:
         pod = "pod/{name} -n {namespace}".format(**answer["unfinished"][0])
         raise Failure("a move has not finished, so its old pod stays", f"edgek why {pod}")
-    if not moved:
-        output.write("no pod was moved\n" if not dry_run else "no pod would move\n")
+    if moved:
+        return
+    if dry_run:
+        output.write("no pod would move\n")
+    elif waited:  # A policy or another command may have moved pods meanwhile.
+        output.write("no pod is left to move\n")
+    else:
+        output.write("no pod was moved\n")

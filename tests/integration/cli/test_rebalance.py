@@ -8,7 +8,7 @@ import pytest
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.scheduler import controller as scheduler
-from edgek.controllers.workloads import deployment, moves, replicaset
+from edgek.controllers.workloads import deployment, moves, rebalancing, replicaset
 from tests.integration.cli.helpers import run_pods
 from tests.support.benches.spreading import SCRATCH, app, policy
 from tests.support.objects.memberkit import node
@@ -56,3 +56,10 @@ async def test_it_lists_the_moves_and_makes_them_once(world, tmp_path):
 
     world.cache.present(NodeLiveness(away={"n2": Away(time.time())}))
     assert "no pod moves while members are unreachable: n2" in await edgek("rebalance", code=1)
+
+
+async def test_it_does_not_deny_a_move_that_it_has_waited_for(world, tmp_path, monkeypatch):
+    waits = iter([("a pod is moving to n2", 300.0)])
+    monkeypatch.setattr(rebalancing, "waiting", lambda *_: next(waits, ("", 0.0)))
+    told = await Edgek(world, tmp_path)("rebalance")
+    assert told == "waiting: a pod is moving to n2\nno pod is left to move\n"
