@@ -313,6 +313,10 @@ def present_pod(doc: Document, presence: NodeLiveness) -> Document:
     shown = [
         _unknown(c, away) if c["type"] in ("Ready", "ContainersReady") else c for c in conditions
     ]
+    has_reported = any(c["type"] == "Ready" for c in conditions)
+    created = doc["metadata"].get("creationTimestamp")
+    if not has_reported and created and times.to_epoch(times.from_wire(created)) <= away.since:
+        shown.append(_unknown({"type": "Ready"}, away))  # It may have run without a report.
     return {**doc, "status": {**status, "conditions": shown}}
 
 

@@ -96,6 +96,24 @@ def test_a_finished_pod_on_an_unreachable_node_is_still_shown_as_finished():
     assert settled(cluster.pods()[0], cluster.snapshot, cluster.now).state == "Settled"
 
 
+@pytest.mark.parametrize(("was_there", "shown"), [(True, "Unknown"), (False, "Pending")])
+def test_a_pod_without_a_report_is_pending_only_if_its_node_went_first(was_there, shown):
+    cluster = Cluster()
+    if not was_there:
+        cluster.away("n2")
+        cluster.advance(5)
+    cluster.apply(json.dumps(job_doc()))
+    cluster.settle(["job"])
+    (pod,) = cluster.pods()
+    cluster.commit(Bind(pod.key, "n2"))
+    if was_there:
+        cluster.advance(5)
+        cluster.away("n2")
+    stored = cluster.doc(Pod, pod.metadata.name)
+    assert pod_status(stored) == "Pending"
+    assert pod_status(present_pod(stored, cluster.snapshot.presence)) == shown
+
+
 def test_a_job_fails_without_its_lost_pod_which_ends_when_its_node_returns():
     cluster, old = lost_on_n2(activeDeadlineSeconds=200)
     cluster.advance(200)
