@@ -7,14 +7,16 @@ import pytest
 import trio.testing
 
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, ONLY
+from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_UNGRANTED
 from edgek.api.saved_path import check_tags
 from edgek.cli.output import status_page
-from edgek.cluster.store.api import Create
+from edgek.cluster.store.api import Create, PutStatus
 from edgek.errors import Unavailable
 from edgek.server.native.recovery import data
 from edgek.storage.offsite.layout import FORMER_CLAIM, Saved
+from tests.support.objects.memberkit import node
 from tests.support.server.serverkit import serving
 from tests.support.storage.offsitekit import backup_schedule, static_claim, writer
 
@@ -78,6 +80,38 @@ async def test_only_copies_of_this_cluster_and_this_claim_count(monkeypatch):
         assert answer["warnings"][0].endswith("nightly are unknown: it is not mounted")
         status = (await client.ask("GET", "/apis/edgek.dev/v1/status")).json()
     assert "5 places, 2 without scheduled backups" in "".join(status_page.lines(status))
+
+
+@pytest.mark.parametrize(
+    ("repository", "age_s", "shown", "is_known"),
+    [
+        ("/mnt/backup", None, "scheduled", False),
+        ("/mnt/backup", 9 * HOUR, "9h", False),
+        ("/mnt/backup", 4 * HOUR, "4h", True),
+        ("sftp:me@nas:backup", None, "not yet", True),
+    ],
+)
+async def test_a_folder_that_lacks_the_last_backup_does_not_show_that_there_is_none(
+    monkeypatch, repository, age_s, shown, is_known
+):
+    async def listing(*_):
+        return point("1", age_s, "path=n1:/a") if age_s else []
+
+    monkeypatch.setattr(data.sender, "listing", listing)
+    monkeypatch.setattr(data.sender.Access, "of", lambda *_: None)
+    schedule = backup_schedule(repository=repository, paths=[{"node": "n1", "path": "/a"}])
+    status = {"repository": repository, "lastSuccessTime": times.epoch_to_wire(NOW - 4 * HOUR)}
+    options = {"now": lambda: NOW, "pod_io": SimpleNamespace(start_as_root=None)}
+    cluster = SimpleNamespace(describe=lambda: {"cluster": "one"})
+    async with serving(cluster=cluster, **options) as world:
+        key = ObjectKey("BackupSchedule", "", "nightly")
+        pod = Create(ObjectKey("Pod", "default", "app"), writer("/a", nodeName="n1"))
+        await world.store.commit([node("n1"), node("n2"), pod, Create(key, schedule)])
+        await world.store.commit([PutStatus(key, status)])
+        answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
+    assert answer["table"][1][-1] == f"{shown} (not crash-consistent)"
+    assert answer["items"][0]["lastBackupKnown"] == is_known
+    assert any("lacks the last backup" in each for each in answer["warnings"]) != is_known
 
 
 @pytest.mark.parametrize("saves", ["true", "false"])

@@ -17,6 +17,7 @@ import trio
 from attrs import evolve
 
 from edgek.api.answers.data import DataListing, DataPlace, StaleFolder
+from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, PersistentVolume
 from edgek.api.machinery import times
@@ -117,7 +118,13 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
         except EdgekError as error:
             unread[schedule.key.name] = error.message
             return
-        for point in layout.points(saved):
+        points = layout.points(saved)
+        if len(snapshot.list(Node)) > 1 and _is_another_folder(schedule, points):
+            here = f"{schedule.spec.repository} on host {context.config.node_name}"
+            unread[schedule.key.name] = (
+                f"{here} lacks the last backup; all hosts must have the same disk or share there"
+            )
+        for point in points:
             is_own = point.saved.get("cluster") == cluster
             parts.extend(part for part in point.parts if is_own or part.get("origin"))
 
@@ -129,6 +136,15 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
     parts = [part for part in parts if not part.get("path") or part is newest[part.get("path")]]
     problems = (f"The backups of backupschedule/{n} are unknown: {e}" for n, e in unread.items())
     return parts, sorted(problems)
+
+
+def _is_another_folder(schedule: BackupSchedule, points: Sequence[layout.Point]) -> bool:
+    """Return whether the last backup went to a folder that is not the one with these points.
+    Each host may have a repository of its own at that path."""
+    repository, last = schedule.spec.repository, schedule.status.last_success_time
+    if last is None or schedule.status.repository != repository or not repository.startswith("/"):
+        return False
+    return all(point.saved.time < times.to_epoch(last) for point in points)
 
 
 def _holds(part: layout.Saved, place: WorkloadPlace) -> bool:
