@@ -53,3 +53,10 @@ async def test_the_apply_that_mends_it_gets_no_warning(items):
     async with cluster() as it:
         assert WORDS in await warning(it, policy(), with_claim())
         assert WORDS not in await warning(it, *items)
+
+
+async def test_labels_that_are_null_are_none():
+    rolling = with_claim()
+    rolling["metadata"]["labels"] = None
+    async with cluster() as it:
+        assert WORDS in await warning(it, policy(), rolling)
