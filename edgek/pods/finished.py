@@ -2,14 +2,14 @@
 
 The newest keep their containers, because a removal takes Podman as long as a creation, and most
 pods are deleted soon. The others are retired: they lose all but their files on disk. Their workers
-end too, once their results have arrived. Such a pod gets a worker again for its deletion.
-
-Nothing is recorded. A retired pod is one whose status is final, and that Podman does not list.
+end too, once their results have arrived. Such a pod gets a worker again for its deletion, and when
+a merge has undone its status. The next agent knows it by its record (`retired_record.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 import trio
@@ -17,9 +17,10 @@ import trio
 from edgek.api.kinds.pod_state import ended_at, is_deleting, is_final
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.pods import retired_record
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.logs.origin import Origin, origin_of
-from edgek.pods.reporting.status_writer import StatusWriter
+from edgek.pods.retired_record import Record
 from edgek.pods.worker import PodWorker
 
 # Podman has 2,048 locks, and rewrites its list of containers at each creation. A pod counts as one
@@ -33,23 +34,15 @@ class _Kept(NamedTuple):
     containers: int
 
 
-class _Retired(NamedTuple):
-    pod: Pod
-    origin: Origin | None  # Its owners may be gone when it is deleted.
-
-
 class FinishedPods:
-    def __init__(
-        self, deps: Dependencies, nursery: trio.Nursery, begin: Callable[[Pod, Origin | None], None]
-    ) -> None:
+    def __init__(self, deps: Dependencies, begin: Callable[[Record], None]) -> None:
         """`begin` starts the worker of a retired pod."""
         self._deps = deps
-        self._nursery = nursery
         self._begin = begin
         self._kept: dict[PodWorker, _Kept] = {}
-        self._retired: dict[ObjectKey, _Retired] = {}
-        self._awaiting_deletion: dict[str, _Retired] = {}  # by uid; each needs a worker
-        self._deleting: set[str] = set()  # the uids of those that have got one
+        self._retired: dict[ObjectKey, Record] = {}  # Their pods are the cache's objects.
+        self._awaiting_worker: dict[str, Record] = {}  # by uid
+        self._with_worker: set[str] = set()  # the uids of those that have got one
 
     def keep(self, worker: PodWorker) -> None:
         """Count a pod that has finished, and retire the oldest beyond the limit."""
@@ -63,60 +56,77 @@ class FinishedPods:
 
     def worker_ended(self, worker: PodWorker) -> None:
         self._kept.pop(worker, None)
-        self._deleting.discard(worker.state.uid)
+        self._with_worker.discard(worker.state.uid)
         if worker.retirement.retired is not None:
             self.follow(worker.retirement.retired, worker.state.origin)
-        self.begin_deletions()
+        self.begin_workers()
 
     def follow(self, pod: Pod, origin: Origin | None = None) -> None:
         """Wait for the deletion of a finished pod that has no worker."""
-        if pod.metadata.uid in self._awaiting_deletion:
+        if pod.metadata.uid in self._awaiting_worker:
             return
-        known = self._retired.get(pod.key)
-        if known is not None and known.pod.metadata.uid == pod.metadata.uid:
+        if known := self._find(pod):
             origin = known.origin
-        self._retired[pod.key] = _Retired(pod, origin or origin_of(pod, (), self._deps.snapshot))
+        origin = origin or origin_of(pod, (), self._deps.snapshot)
+        self._retired[pod.key] = Record(self._deps.cluster, origin, pod)
         self.changed(pod.key)
 
     def changed(self, key: ObjectKey) -> None:
         retired = self._retired.get(key)
-        if retired is None:
-            return
-        if self._must_go(retired.pod):
-            self._awaiting_deletion[retired.pod.metadata.uid or ""] = self._retired.pop(key)
-            self.begin_deletions()
-            return
-        found = self._deps.snapshot.find(key)
-        if isinstance(found, Pod) and self.is_retired(found) and not is_final(found):
-            self._nursery.start_soon(self._restore_status, retired.pod)
+        if retired is not None and self._needs_worker(retired):
+            self._queue(self._retired.pop(key))
 
     def is_retired(self, pod: Pod) -> bool:
         """Return whether the pod has finished and has no worker, whatever its status says now."""
-        known, uid = self._retired.get(pod.key), pod.metadata.uid
-        return uid in self._awaiting_deletion or (
-            known is not None and known.pod.metadata.uid == uid
-        )
+        return self._find(pod) is not None or pod.metadata.uid in self._awaiting_worker
 
-    async def _restore_status(self, pod: Pod) -> None:
-        """Store the final status again, after a merge has undone it."""
-        writer = StatusWriter(pod.key, pod.metadata.uid or "", self._deps.store)
-        writer.publish(pod.status)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(writer.run)
-            await writer.wait_committed()
-            nursery.cancel_scope.cancel()
+    def record_of(self, uid: str) -> Record | None:
+        record = retired_record.read(self._deps.config, uid)
+        return record if record is not None and record.cluster == self._deps.cluster else None
 
-    def _must_go(self, pod: Pod) -> bool:
-        found, uid = self._deps.snapshot.find(pod.key), pod.metadata.uid or ""
-        if isinstance(found, Pod) and found.metadata.uid == uid:
-            return is_deleting(found) or found.spec.node_name != self._deps.config.node_name
-        return self._deps.store.tombstoned(uid)
+    def as_recorded(self, pod: Pod) -> Pod:
+        """Return the stored pod with its recorded status, if a merge has undone that."""
+        record = None if is_final(pod) else self.record_of(pod.metadata.uid or "")
+        return pod if record is None else record.applied_to(pod)
 
-    def begin_deletions(self) -> None:
+    def take_over(self, record: Record) -> None:
+        """Delete a pod whose containers an earlier agent removed, if it is not this node's now."""
+        if self._is_gone(record.pod):
+            self._queue(record)
+
+    async def add_record(self, pod: Pod) -> None:
+        """Record a finished pod that has lost its containers in another way, such as eviction."""
+        if record := self._find(pod):
+            with suppress(OSError):  # The next agent tries again.
+                await trio.to_thread.run_sync(retired_record.write, self._deps.config, record)
+
+    def _find(self, pod: Pod) -> Record | None:
+        known = self._retired.get(pod.key)
+        return known if known is not None and known.pod.metadata.uid == pod.metadata.uid else None
+
+    def _stored(self, pod: Pod) -> Pod | None:
+        found = self._deps.snapshot.find(pod.key)
+        return found if isinstance(found, Pod) and found.metadata.uid == pod.metadata.uid else None
+
+    def _is_gone(self, pod: Pod) -> bool:
+        if (stored := self._stored(pod)) is not None:
+            return stored.spec.node_name not in (None, "", self._deps.config.node_name)
+        return self._deps.store.tombstoned(pod.metadata.uid or "")
+
+    def _needs_worker(self, retired: Record) -> bool:
+        stored = self._stored(retired.pod)
+        has_changed = stored is not None and (is_deleting(stored) or retired.is_undone(stored))
+        return has_changed or self._is_gone(retired.pod)
+
+    def _queue(self, retired: Record) -> None:
+        self._awaiting_worker[retired.pod.metadata.uid or ""] = retired
+        self.begin_workers()
+
+    def begin_workers(self) -> None:
         """The latest goes first, so that a pod whose name is needed does not wait for a Job's."""
         if self._deps.snapshot.presence.behind:
             return
-        while self._awaiting_deletion and len(self._deleting) < DELETIONS_MAX:
-            uid, retired = self._awaiting_deletion.popitem()
-            self._deleting.add(uid)
-            self._begin(retired.pod, retired.origin)
+        while self._awaiting_worker and len(self._with_worker) < DELETIONS_MAX:
+            uid, retired = self._awaiting_worker.popitem()
+            self._with_worker.add(uid)
+            self._begin(retired)

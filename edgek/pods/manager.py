@@ -73,7 +73,7 @@ from edgek.images.manager import Images, Peers
 from edgek.images.rate_limits import RateLimits
 from edgek.images.repair import Repair
 from edgek.images.store import ImageStore
-from edgek.pods import adopt
+from edgek.pods import adopt, retired_record
 from edgek.pods.dependencies import (
     Addresses,
     Dependencies,
@@ -270,7 +270,7 @@ class _PodManager:
             needs=self._image_needs,
         )
         self._image_peers = peers
-        self._finished = FinishedPods(deps, nursery, self._begin_retired)
+        self._finished = FinishedPods(deps, self._begin_retired)
         self._node: Node | None = None  # this host's, as of its last change
         self._has_skipped = False  # A pod got no worker because the store was catching up.
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
@@ -439,7 +439,7 @@ class _PodManager:
         ours = [c for c in listed if c.labels.get(payload.CLUSTER, "") == cluster]
         # Remove the pods of clusters that this host has left: the user imported or discarded their
         # objects when joining. The host may also have rejoined a former cluster.
-        former = {*former_clusters(self._deps.config.state_dir)} - {cluster}
+        former = self._former_clusters()
         left = [c for c in listed if c.labels.get(payload.CLUSTER, "") in former]
         foreign = len(listed) - len(ours) - len(left)
         self._pods.foreign = foreign
@@ -448,10 +448,13 @@ class _PodManager:
         }
         for uid, containers in adopt.by_uid(ours).items():
             pod = bound.get(uid) or adopt.stub(uid, containers)
-            self._begin(uid, pod, containers)
+            self._begin(uid, self._finished.as_recorded(pod), containers)
         for uid, containers in adopt.by_uid(left).items():
             self._begin(uid, adopt.stub(uid, containers), containers, left=True)
         log.info("podman.adopted pods=%d foreign=%d", len(self._pods.workers), foreign)
+
+    def _former_clusters(self) -> set[str]:
+        return {*former_clusters(self._deps.config.state_dir)} - {self._deps.cluster}
 
     def _adopt_leases(self) -> None:
         """Request the leases of adopted pods first, because the fencer forgets all others."""
@@ -462,17 +465,28 @@ class _PodManager:
             leases.adopted()
 
     async def _sweep(self) -> None:
-        """Remove the directories of pods with a tombstone, which an agent that was killed during a
-        removal left behind. Directories without a tombstone are kept."""
-        config, store = self._deps.config, self._deps.store
-        known = frozenset(self._pods.workers)
+        """Deal with the directories of pods without containers. They go if the pod has a tombstone
+        or belongs to a former cluster. A worker first keeps the logs of one that has a record."""
+        deps, config = self._deps, self._deps.config
+        former = self._former_clusters()
+        bound = {pod.metadata.uid: pod for pod in deps.snapshot.on_node(config.node_name)}
         names: set[str] = set()
         for folder in ("pods", POD_VOLUMES):
             with suppress(FileNotFoundError):
                 names.update(os.listdir(config.state_dir / folder))
-        dead = [uid for uid in names if uid not in known and store.tombstoned(uid)]
-        for uid in dead:
-            await self._deps.clear(uid)
+        for uid in sorted(names - self._pods.workers.keys()):
+            await trio.lowlevel.checkpoint()
+            if uid in self._pods.workers:
+                continue
+            if uid in bound:
+                if not retired_record.exists(config, uid):
+                    await self._finished.add_record(bound[uid])
+                continue
+            record = retired_record.read(config, uid)
+            if record is not None and record.cluster == deps.cluster:
+                self._finished.take_over(record)
+            elif deps.store.tombstoned(uid) or (record is not None and record.cluster in former):
+                await deps.clear(uid)
 
     # --- changes -----------------------------------------------------------------------------
 
@@ -530,7 +544,7 @@ class _PodManager:
     def _presence_changed(self, _: frozenset[str]) -> None:
         if self._has_skipped:
             self._ensure_all()
-        self._finished.begin_deletions()
+        self._finished.begin_workers()
         self.wake_all()
 
     def wake_all(self) -> None:
@@ -547,6 +561,7 @@ class _PodManager:
         uid = pod.metadata.uid or ""
         if not uid or uid in self._pods.workers:
             return
+        pod = self._finished.as_recorded(pod)
         if is_final(pod):
             self._finished.follow(pod)  # Any remaining containers were adopted.
             return
@@ -617,12 +632,19 @@ class _PodManager:
         except EdgekError as error:
             log.warning("podman.pod_not_rejected pod=%s error=%s", pod.key, error)
 
-    def _begin_retired(self, pod: Pod, known: origin.Origin | None) -> None:
-        uid = pod.metadata.uid or ""
-        self._begin(uid, pod, ())
-        self._pods.workers[uid].state.origin = known
+    def _begin_retired(self, known: retired_record.Record) -> None:
+        self._begin(known.pod.metadata.uid or "", known.pod, (), known=known)
 
-    def _begin(self, uid: str, pod: Pod, listed: Iterable[Listed], *, left: bool = False) -> None:
+    def _begin(
+        self,
+        uid: str,
+        pod: Pod,
+        listed: Iterable[Listed],
+        *,
+        left: bool = False,
+        known: retired_record.Record | None = None,
+    ) -> None:
+        """`known` stands in for the record of a finished pod that has none on disk."""
         worker = self._pods.workers[uid] = PodWorker(uid, self._deps, pod)
         worker.left = left
         worker.retirement.on_finished = partial(self._finished.keep, worker)
@@ -636,6 +658,8 @@ class _PodManager:
                 other.rivals.add(worker)
         listed = tuple(listed)
         worker.state.origin = origin.origin_of(pod, listed, self._deps.snapshot)
+        if record := self._finished.record_of(uid) or known:
+            worker.retirement.resume(record)
         worker.keep_logs = None if left else self._keep_logs
         now = {"wall": time.time(), "mono": trio.current_time()}
         worker.state.observed = adopt.remembered(pod, listed, **now)

@@ -551,12 +551,12 @@ def _finish(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
     evicted = is_evicted(pod)
     alive = _end_all(draft, pod, observed, grace_s(pod), 0.0)  # only sidecars can still run
     sandbox = observed.sandbox
-    if draft.inputs.retires:
+    if evicted and sandbox is not None:  # This comes first, because it needs no room on the disk.
+        if not alive and not draft.is_busy("container ", "sandbox"):
+            draft.do(RemoveSandbox())
+    elif draft.inputs.retires:
         if not alive and not draft.is_busy("container ", "sandbox", "prepare"):
             draft.do(Retire())
-    elif evicted:
-        if sandbox is not None and not alive and not draft.is_busy("container ", "sandbox"):
-            draft.do(RemoveSandbox())
     elif sandbox is not None and sandbox.phase is Phase.RUNNING and not alive:
         draft.do(KillSandbox())
 

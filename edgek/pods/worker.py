@@ -52,6 +52,7 @@ from edgek.api.kinds.pod_state import (
     has_docker_names,
     has_running_container,
     has_stopped,
+    is_deleting,
     is_final,
     is_told_to_stop,
     keeps_containers,
@@ -87,6 +88,7 @@ from edgek.host.runtime.model import (
     Phase,
     PlanInputs,
     PodPlan,
+    RemoveSandbox,
     Retire,
     RunPreStop,
     Signal,
@@ -116,7 +118,7 @@ from edgek.pods.reporting.status import (
     probes_condition,
     status,
 )
-from edgek.pods.reporting.status_writer import StatusWriter
+from edgek.pods.reporting.status_writer import GATHER_S, StatusWriter
 from edgek.pods.retirement import Retirement
 from edgek.pods.sandbox import SandboxActions
 from edgek.pods.state import PodState, WorkerContext
@@ -391,6 +393,8 @@ class PodWorker:
         lease.sync(state, self._deps.snapshot, self._deps.leases)
         if state.quarantined:
             return float("inf")
+        if self.retirement.restore_status():
+            return trio.current_time() + GATHER_S
         self._find_obstacle()
         self.no_port = self.port_refusal()
         if not self._deps.snapshot.presence.behind:
@@ -820,6 +824,8 @@ class PodWorker:
             self._start(action.target, self._finish)
         elif isinstance(action, Retire):
             self._start(action.target, self._retire)
+        elif isinstance(action, RemoveSandbox):
+            self._start(action.target, partial(self._remove_sandbox, action))
         else:
             self._start(action.target, partial(self._actions.run, action))
 
@@ -851,6 +857,11 @@ class PodWorker:
     async def _sync(self) -> None:
         self.observe(await self._deps.runtime.list(self.state.uid))
         self.state.blocked = {t: v for t, v in self.state.blocked.items() if v.retry_at is not None}
+
+    async def _remove_sandbox(self, action: RemoveSandbox) -> None:
+        if self.keep_logs is not None and (self.state.gone or is_deleting(self.state.pod)):
+            await self.retirement.save_for_logs()
+        await self._actions.run(action)
 
     async def _retire(self) -> None:
         await self.retirement.run()
@@ -951,7 +962,8 @@ class PodWorker:
     def _has_final_status(self) -> bool:
         """Return whether an earlier worker has stored the pod's end. It knew more of it than this
         one, which may find only some of the containers."""
-        if self._publisher.latest is not None or self.state.running_ids():
+        has_own = self._publisher.latest not in (None, self.retirement.restored)
+        if has_own or self.state.running_ids():
             return False
         stored = self.state.stored(self._deps.snapshot)
         return stored is not None and is_final(stored) and not has_running_container(stored)

@@ -25,13 +25,11 @@ from edgek.pods.dependencies import Dependencies
 from edgek.pods.logs import ended, reader, retention
 from edgek.pods.logs.ended import Run
 from edgek.pods.logs.ended_record import Record
-from edgek.pods.logs.origin import FOLDER, Origin
+from edgek.pods.logs.origin import DEFAULT_CONTAINER, FOLDER, Origin
 from edgek.pods.state import PodState
 from edgek.util import atomic
 
 log = logging.getLogger(__name__)
-
-DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
 class Keeper:

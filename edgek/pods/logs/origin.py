@@ -13,6 +13,7 @@ from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.podman import payload
 
 FOLDER = "pods/ended"  # in the state directory; it has the logs of pods that are gone
+DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
 class Origin(NamedTuple):
