@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
@@ -73,6 +73,9 @@ class Network(Protocol):
     async def detach(self, uid: str) -> None: ...
     def attached(self) -> dict[str, str]: ...
     async def is_tunnelled(self, pid: int, to: str = ...) -> bool: ...
+    def watch_routes(
+        self, pid: int
+    ) -> AbstractAsyncContextManager[Callable[[], Awaitable[None]]]: ...
     async def route_past_tunnel(self, pid: int, networks: Sequence[str]) -> None: ...
     async def kill_switch(
         self, pid: int, cgroup_id: int, address: str, resolvers: Sequence[str]

@@ -742,9 +742,12 @@ class PodWorker:
 
     def _with_tunnel(self, inputs: PlanInputs) -> PlanInputs:
         client = self.state.running(vpn_client.client_of(self.state.pod))
+        if self._tunnel and (client is None or self._tunnel.client.id != client.id):
+            self._tunnel.close()
+            self._tunnel = None
         if client is None or self._deps.network is None:
             return inputs
-        if self._tunnel is None or self._tunnel.client.id != client.id:
+        if self._tunnel is None:
             from edgek.pods.options.tunnel_watch import TunnelWatch  # Few pods need it.
 
             self._tunnel = TunnelWatch(client, self.state, self._context, self._deps)

@@ -14,8 +14,8 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, closing
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
@@ -28,6 +28,8 @@ from edgek.network.links.thread import LinkThread
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
+    import trio
+
     from edgek.host.runtime.exec.nsexec import Completed
     from edgek.network.links.lan_device import LanDevice
 
@@ -51,6 +53,9 @@ class NetworkNamespace(Protocol):
     async def run_in_netns(
         self, pid: int, argv: list[str], *, stdin: bytes, timeout_s: float
     ) -> Completed: ...
+    def talk_in_netns(
+        self, pid: int, argv: Sequence[str]
+    ) -> AbstractAsyncContextManager[trio.socket.SocketType]: ...
 
 
 class PodNetwork:
@@ -138,6 +143,12 @@ class PodNetwork:
         argv = ["sh", "-c", 'ip route get "$1" || test $? = 2', "sh", to]
         words = (await self._inside(pid, argv)).decode(errors="replace").split()
         return "dev" in words and words[words.index("dev") + 1] not in DEVICES
+
+    def watch_routes(self, pid: int) -> AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
+        """See `pod_routes.watch`."""
+        from edgek.network.links import pod_routes  # Few pods have a VPN client.
+
+        return pod_routes.watch(self._helper.talk_in_netns, pid, ENTER_TIMEOUT_S)
 
     async def route_past_tunnel(self, pid: int, networks: Sequence[str]) -> None:
         """Give the pod routes by eth0 to these IPv4 networks and to the cluster's IPv6 addresses.

@@ -1,7 +1,8 @@
 """Turns on the kill switch of a pod once its VPN client's tunnel carries the default route.
 
 That route tells a VPN from a split tunnel or a sidecar, behind which programs may use the pod's
-ordinary device. The other containers wait for the answer, for a limited time.
+ordinary device. The other containers wait for the answer, for a limited time. After that, the
+agent looks only when the kernel reports a change of the pod's routes, while the client runs.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ from edgek.pods.state import PodState, WorkerContext
 
 log = logging.getLogger(__name__)
 
-WATCH_S = 600.0  # for a tunnel that comes after the others have started
-AWAITED_POLL_S, LATE_POLL_S = 0.5, 3.0
+AWAITED_POLL_S = 0.5
+PAUSE_S = 3.0  # after a failed look, and between the looks at routes that keep changing
 SETUP_S = 1.0  # for the routes and the resolv.conf that a client writes after its default route
 
 
@@ -45,27 +46,40 @@ class TunnelWatch:
         pod = state.pod
         spec, _ = health.probed(pod.metadata.annotations, pod.spec.containers[0], client.health)
         self._has_check = spec.readiness_probe is not None
+        self._scope = trio.CancelScope()
         context.background(self._run)
+
+    def close(self) -> None:
+        """Call it when the client has ended, because the watch keeps the pod's network alive."""
+        self._scope.cancel()
 
     async def _run(self) -> None:
         began = trio.current_time()
-        while self.client.id in self._state.running_ids():
-            waited_s = trio.current_time() - began
-            is_over = self._has_waited(waited_s)  # Asked first, so that the look below is later.
-            try:
-                if await self._has_tunnel():
+        with self._scope:
+            while self.client.id in self._state.running_ids():
+                try:
+                    await self._wait_for_tunnel(began)
                     await self._turn_on()
                     self._release()
                     return
-            except NetworkUnavailable as error:
-                log.warning("vpn.look_failed pod=%s error=%s", self._state.key, error)
-                await trio.sleep(LATE_POLL_S)
-                continue
+                except NetworkUnavailable as error:
+                    log.warning("vpn.look_failed pod=%s error=%s", self._state.key, error)
+                    await trio.sleep(PAUSE_S)
+
+    async def _wait_for_tunnel(self, began: float) -> None:
+        while self.is_awaited:
+            is_over = self._has_waited(trio.current_time() - began)  # The look must be later.
+            if await self._has_tunnel():
+                return
             if is_over:
                 self._release()
-            if waited_s > WATCH_S:
-                return
-            await trio.sleep(AWAITED_POLL_S if self.is_awaited else LATE_POLL_S)
+            await trio.sleep(AWAITED_POLL_S)
+        while True:
+            async with self._network.watch_routes(self.client.pid) as wait_for_change:
+                if await self._has_tunnel():
+                    return
+                await wait_for_change()
+            await trio.sleep(PAUSE_S)
 
     async def _has_tunnel(self) -> bool:
         if not await self._network.is_tunnelled(self.client.pid):

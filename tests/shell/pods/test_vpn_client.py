@@ -38,7 +38,7 @@ async def test_the_service_that_waits_behind_it_is_not_on_its_way(tmp_path, auto
         rig.stop()
 
 
-@pytest.mark.parametrize("tunnel_s", [5, 60])
+@pytest.mark.parametrize("tunnel_s", [5, 60, 3600])
 async def test_the_wait_for_a_tunnel_ends_but_not_the_watch(tmp_path, autojump_clock, tunnel_s):
     rig = Rig(tmp_path)
     async with trio.open_nursery() as nursery:
@@ -47,12 +47,35 @@ async def test_the_wait_for_a_tunnel_ends_but_not_the_watch(tmp_path, autojump_c
         await trio.sleep(tunnel_s)
         _, app = rig.status("vpn").container_statuses
         assert (app.state.running is not None) is (tunnel_s > TUNNEL_WAIT_S)
-        rig.network.tunnelled = True
+        rig.network.change_routes(tunnelled=True)
         await trio.sleep(5)
         assert all(c.ready for c in rig.status("vpn").container_statuses)
         # The fake's containers have no cgroups.
         assert any("no cgroup v2" in message for message in rig.events("NoKillSwitch"))
         assert bool(rig.events("LateTunnel")) is (tunnel_s > TUNNEL_WAIT_S)
+        rig.stop()
+
+
+async def test_a_split_tunnel_costs_a_look_only_when_routes_change(tmp_path, autojump_clock):
+    rig = Rig(tmp_path)
+    async with trio.open_nursery() as nursery:
+        await rig.start(nursery)
+        rig.create(behind_vpn())
+        await trio.sleep(60)
+        looks = rig.network.looks
+        await trio.sleep(900)
+        assert rig.network.looks == looks
+
+        for _ in range(10):
+            rig.network.change_routes(tunnelled=False)
+            await trio.sleep(0.1)
+        await trio.sleep(60)
+        assert (rig.network.looks, len(rig.network.route_watches)) == (looks + 1, 1)
+        assert not rig.events("NoKillSwitch")
+
+        rig.runtime.finish(rig.runtime.find("vpn").id, 1)
+        await trio.sleep(5)
+        assert not rig.network.route_watches
         rig.stop()
 
 

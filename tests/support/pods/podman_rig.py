@@ -42,6 +42,8 @@ class FakeNetwork:
 
     def __init__(self) -> None:
         self.tunnelled = False
+        self.looks = 0  # for a tunnel
+        self.route_watches: set[trio.Event] = set()
         self.pods: dict[str, tuple[int, str]] = {}
         self.ipv6_prefix = "fd00::/96"
         self.refuse: Exception | None = None
@@ -57,7 +59,21 @@ class FakeNetwork:
 
     async def is_tunnelled(self, pid: int, to: str = "") -> bool:
         await trio.lowlevel.checkpoint()
+        self.looks += 1
         return self.tunnelled and not to
+
+    def change_routes(self, *, tunnelled: bool) -> None:
+        self.tunnelled = tunnelled
+        for changed in self.route_watches:
+            changed.set()
+
+    @asynccontextmanager
+    async def watch_routes(self, pid: int):
+        self.route_watches.add(changed := trio.Event())
+        try:
+            yield changed.wait
+        finally:
+            self.route_watches.remove(changed)
 
     async def route_past_tunnel(self, pid: int, networks) -> None:
         await trio.lowlevel.checkpoint()

@@ -10,6 +10,7 @@ import socket
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from edgek.config import Config
 from edgek.errors import NetworkUnavailable
@@ -329,3 +330,36 @@ def test_routes_to_peers_stay_where_the_kernel_has_no_ipv6(net, links, monkeypat
     assert "unreachable 10.42.0.0/16" in net[0].sh("ip route")
     assert peers.remove()
     assert "10.42.0.0/16" not in net[0].sh("ip route")
+
+
+@pytest.mark.parametrize(
+    "change", ["route add 128.0.0.0/1 dev tun0", "rule add table 7", "link set eth0 down"]
+)
+async def test_each_way_to_a_tunnel_ends_the_wait_for_a_pods_routes(net, pods, network, change):
+    pod = pods(flags="-Urn")
+    await network.attach("uid", pod.pid, "10.42.0.2")
+    pod.sh("ip link add tun0 type veth peer name far")
+    pod.sh("ip link set tun0 up")
+    pod.sh("ip route add default dev tun0 table 7")
+    pod.sh("ip route add default dev tun0 metric 9")
+    await trio.sleep(1.5)  # The kernel reports a device's carrier up to a second late.
+
+    async with network.watch_routes(pod.pid) as wait_for_change:
+        assert not await network.is_tunnelled(pod.pid)
+        net[0].sh("ip route add unreachable 10.9.9.0/24")
+        with trio.move_on_after(0.2) as quiet:
+            await wait_for_change()
+        assert quiet.cancelled_caught
+
+        pod.sh(f"ip {change}")
+        with trio.fail_after(30):
+            await wait_for_change()
+        assert await network.is_tunnelled(pod.pid)
+
+
+async def test_the_routes_of_an_ended_pod_cannot_be_watched(pods, network):
+    pod = pods(flags="-Urn")
+    pod.close()
+    with pytest.raises(NetworkUnavailable, match="watch the routes"):
+        async with network.watch_routes(pod.pid):
+            pass
