@@ -33,8 +33,8 @@ WITH_SOURCE = [name for name, case in CASES.items() if case.has_source]
 # The commands of SIMULATED that have no case, by the reason why they meet no question about data.
 NO_QUESTION = {
     "It names what it removes or changes.": """
-        compose rm, node remove, project delete-point, project dismiss,
-        project remove, volume chown, volume cp, volume delete-snapshot, volume purge, volume rm""",
+        node remove, project delete-point, project dismiss,
+        volume chown, volume cp, volume delete-snapshot, volume purge, volume rm""",
     "It takes the present data along, and keeps what it leaves.": """
         drain, project move, volume move""",
     "It names the only copy that it may take.": "rollout undo, volume adopt, volume import",

@@ -143,18 +143,23 @@ def rm(
         click.echo("No stopped containers", err=True)
         return
     _require_removable(context, going)
+    listed = [service.name for service in going]
+
+    def staying() -> list[Service]:
+        return [service for service in services.listed(context) if service.name not in listed]
+
+    claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
+    claims = volumes.unused(claims, staying())
+    # A declined `rm` ends with 0, so the next step of the printed line would run all the same.
+    volumes.confirm_loss_of_results(context, claims, added=() if force else ("--force",))
     if stop:
         lifecycle.stop_services(context, going)
-    listed = [service.name for service in going]
     click.echo(f"Going to remove {', '.join(listed)}")
     if not (force or context.dry_run or Terminal().confirm_as_docker("Are you sure?")):
         return
-    staying = [service for service in services.listed(context) if service.name not in listed]
-    claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
-    claims = volumes.unused(claims, staying)
-    volumes.confirm_loss_of_results(context, claims)
-    _remove(context, going, staying, None, with_one_offs=False)
-    volumes.trash(context, claims)
+    others = staying()  # The question may have been open for long.
+    _remove(context, going, others, None, with_one_offs=False)
+    volumes.trash(context, volumes.unused(claims, others))
 
 
 def _is_only_named(context: ComposeContext) -> bool:

@@ -92,24 +92,30 @@ def chosen_without_files(context: ComposeContext, claims: Sequence[Doc]) -> list
     return list(claims) if choice == remove else []
 
 
-def confirm_loss_of_results(context: ComposeContext, claims: Sequence[Doc]) -> None:
-    """Raise Undecided if a Job's results are on their way to a claim, unless a person agrees."""
+def confirm_loss_of_results(
+    context: ComposeContext, claims: Sequence[Doc], added: Sequence[str] = ()
+) -> None:
+    """Raise Undecided if a Job's results are on their way to a claim, unless a person agrees.
+
+    The refusal repeats the command with the words in `added`."""
     names = list(map(_name, claims))
     unsent_results.confirm_loss(
         context.client,
         Terminal(),
         [ObjectKey(CLAIM, context.namespace, name) for name in names],
-        lambda _: _in_two_steps(context, names, "--force"),
+        lambda _: _in_two_steps(context, names, "--force", added=added),
         dry_run=context.dry_run,
     )
 
 
-def _in_two_steps(context: ComposeContext, claims: Sequence[str], *flags: str) -> str:
+def _in_two_steps(
+    context: ComposeContext, claims: Sequence[str], *flags: str, added: Sequence[str] = ()
+) -> str:
     """Return the line that repeats the command without -v, and then deletes these claims."""
     targets = [f"pvc/{name}" for name in claims]
     targets += [f"volumereplica/{_name(doc)}" for doc in _replicas(context, claims)]
     delete = caller.current.other("delete", "-n", context.namespace, *targets, *flags)
-    return f"{caller.current.again(without=['--volumes'])} && {delete}"
+    return f"{caller.current.again(*added, without=['--volumes'])} && {delete}"
 
 
 def _replicas(context: ComposeContext, claims: Sequence[str]) -> list[Doc]:
