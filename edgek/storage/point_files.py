@@ -22,10 +22,11 @@ from edgek.storage.files.lookup import located
 from edgek.storage.files.records import Record, Records, serve
 from edgek.storage.files.sending import send_tree, used_bytes
 from edgek.storage.replaced_files import Replaced
-from edgek.storage.trees.by_descriptor import Directories, opened, status_of, walk
+from edgek.storage.trees.by_descriptor import opened, status_of, walk
 from edgek.storage.trees.errors import Refused, shortened
 from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.open_files import has_writer
+from edgek.util.open_directories import Directories
 
 JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
 _OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")

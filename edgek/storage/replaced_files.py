@@ -25,8 +25,9 @@ from edgek.storage import attributed_files
 from edgek.storage.files.records import Records
 from edgek.storage.files.sending import send_tree, used_bytes
 from edgek.storage.layout import on_disk
-from edgek.storage.trees.by_descriptor import Directories, children, opened, remove_tree, walk
+from edgek.storage.trees.by_descriptor import children, opened, remove_tree, walk
 from edgek.storage.trees.errors import Refused
+from edgek.util.open_directories import Directories
 
 PREFIX = ".edgek-replaced-"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW

@@ -388,6 +388,10 @@ def _contents(path: Path) -> tuple[float | None, int | None]:
                 newest = max(newest or 0.0, found.st_mtime)
     except FileNotFoundError, NotADirectoryError, PermissionError, TimeoutError:
         return newest, None
+    except OSError as error:
+        if error.errno != errno.ENAMETOOLONG:
+            raise
+        return newest, None
     return newest, size_bytes
 
 

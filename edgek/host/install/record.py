@@ -10,10 +10,9 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 from pathlib import Path
 
-from edgek.host.install.system import InstallError
+from edgek.host.install.system import InstallError, run
 from edgek.util import atomic, mountinfo
 
 FILE = Path("/var/lib/edgek-install/record.json")
@@ -116,7 +115,7 @@ def remove(path: Path) -> None:
         for entry in path.iterdir():
             remove(entry)
     else:
-        shutil.rmtree(path)
+        run("rm", "-rf", "--", path)  # `shutil.rmtree` fails at the depth that a volume may have.
 
 
 def refuse_mounts_below(path: Path) -> None:

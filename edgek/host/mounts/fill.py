@@ -40,7 +40,7 @@ def fill(root: str, path: str, volume: str, owned: bool = False) -> None:
     os.fchdir(target)
     os.chroot(".")
     if os.path.lexists(PARTIAL):
-        shutil.rmtree(PARTIAL)
+        _remove_tree(PARTIAL)
     old = os.fstat(target)
     if owned and source is not None and old.st_mode & 0o777 == 0o777 and not os.listdir("/"):
         new = os.fstat(source)
@@ -50,8 +50,7 @@ def fill(root: str, path: str, volume: str, owned: bool = False) -> None:
     if source is not None and os.listdir(source) and not os.listdir("/"):
         os.fchdir(source)  # Relative paths are now the image's, and absolute ones the volume's.
         os.mkdir(f"/{PARTIAL}", 0o700)
-        for name in os.listdir("."):
-            _copy(name, f"/{PARTIAL}/{name}")
+        _copy_all()
         if syncfs(target):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         os.chdir("/")
@@ -59,26 +58,51 @@ def fill(root: str, path: str, volume: str, owned: bool = False) -> None:
     if os.path.lexists(COMPLETE):
         for name in set(os.listdir(COMPLETE)) - set(os.listdir("/")):
             os.rename(f"{COMPLETE}/{name}", name)
-        shutil.rmtree(COMPLETE)
+        _remove_tree(COMPLETE)
 
 
-def _copy(source: str, target: str) -> None:
-    found = os.lstat(source)
-    if stat.S_ISDIR(found.st_mode):
-        os.mkdir(target, 0o700)
-        for name in os.listdir(source):
-            _copy(f"{source}/{name}", f"{target}/{name}")
-    elif stat.S_ISREG(found.st_mode):
-        with open(source, "rb") as old, open(target, "xb") as new:
-            shutil.copyfileobj(old, new)
-    elif stat.S_ISLNK(found.st_mode):
-        os.symlink(os.readlink(source), target)
-    else:
-        return
+def _copy_all() -> None:
+    """Copy the working directory's contents into PARTIAL. It does not recurse, for any depth."""
+    sources = os.listdir(".")
+    directories = []
+    while sources:
+        source = sources.pop()
+        found, target = os.lstat(source), f"/{PARTIAL}/{source}"
+        if stat.S_ISDIR(found.st_mode):
+            os.mkdir(target, 0o700)
+            sources += (f"{source}/{name}" for name in os.listdir(source))
+            directories.append((found, target))
+        elif stat.S_ISREG(found.st_mode):
+            with open(source, "rb") as old, open(target, "xb") as new:
+                shutil.copyfileobj(old, new)
+            _copy_status(found, target)
+        elif stat.S_ISLNK(found.st_mode):
+            os.symlink(os.readlink(source), target)
+            _copy_status(found, target)
+    for found, target in reversed(directories):
+        _copy_status(found, target)
+
+
+def _copy_status(found: os.stat_result, target: str) -> None:
     os.lchown(target, found.st_uid, found.st_gid)
     if not stat.S_ISLNK(found.st_mode):
         os.chmod(target, stat.S_IMODE(found.st_mode))
     os.utime(target, ns=(found.st_atime_ns, found.st_mtime_ns), follow_symlinks=False)
+
+
+def _remove_tree(top: str) -> None:
+    """`shutil.rmtree` would need a descriptor for each level."""
+    paths = [top]
+    directories = []
+    while paths:
+        path = paths.pop()
+        if stat.S_ISDIR(os.lstat(path).st_mode):
+            paths += (f"{path}/{name}" for name in os.listdir(path))
+            directories.append(path)
+        else:
+            os.unlink(path)
+    for path in reversed(directories):
+        os.rmdir(path)
 
 
 if __name__ == "__main__":

@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from edgek.storage.files.records import Record
-from edgek.storage.trees.by_descriptor import Directories, opened, status_of
+from edgek.storage.trees.by_descriptor import opened, status_of
 from edgek.storage.trees.errors import FileError, Refused, naming
+from edgek.util.open_directories import Directories
 
 LINKS_MAX = 40  # As in the kernel.
 _PROC_SUPER_MAGIC = 0x9FA0

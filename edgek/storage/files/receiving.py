@@ -12,8 +12,9 @@ from edgek.storage.files.lookup import located
 from edgek.storage.files.owners import UNMAPPED_ID, Owner
 from edgek.storage.files.records import TYPES, Record, Records
 from edgek.storage.trees import limit
-from edgek.storage.trees.by_descriptor import Directories, joined, opened, status_of
+from edgek.storage.trees.by_descriptor import joined, opened, status_of
 from edgek.storage.trees.errors import Refused, naming
+from edgek.util.open_directories import Directories
 
 
 class _Begun(NamedTuple):

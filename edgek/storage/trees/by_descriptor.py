@@ -3,7 +3,7 @@
 Order   A directory comes directly before its contents, and names are sorted.
 Links   None is followed.
 Mounts  A directory on another file system is left out, unless the walk `crosses_mounts`.
-Depth   Any depth and any length of path work, with at most OPEN_MAX open directories. A path of
+Depth   Any depth and any length of path work, with a limited number of open files. A path of
         more than twice the kernel's limit is reported with "..." in the place of some names.
 Errors  Below the top, a file that is gone is left out. So is what may not be read, if the walk
         `skips_denied`. Every other error is raised as a FileError that names the place.
@@ -19,8 +19,8 @@ from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
 from edgek.storage.trees.errors import FileError, Refused, named, naming, shortened
+from edgek.util.open_directories import Directories
 
-OPEN_MAX = 64
 _EXACT_CHARS_MAX = 8192  # Whole paths would take memory with the square of the depth.
 
 
@@ -140,41 +140,6 @@ def _advance(
             os.close(directories.pop())
             leave(done._replace(directory=directories.innermost, path=path, fd=-1))
     return "", ""
-
-
-class Directories:
-    """The directories that a walk or a copy is in. Only the innermost OPEN_MAX of them stay open.
-    The others are opened again by "..", which is proven to lead back."""
-
-    def __init__(self, start: int) -> None:
-        self._start = start  # It stays the caller's.
-        self._open = list[int]()
-        self._closed = list[os.stat_result]()
-
-    @property
-    def innermost(self) -> int:
-        return self._open[-1] if self._open else self._start
-
-    def push(self, fd: int) -> None:
-        """Enter a directory, whose descriptor is taken over."""
-        self._open.append(fd)
-        if len(self._open) > OPEN_MAX:
-            self._closed.append(os.fstat(self._open[0]))
-            os.close(self._open.pop(0))
-
-    def pop(self) -> int:
-        """Leave the innermost directory, and hand over its descriptor."""
-        if self._closed and len(self._open) == 1:
-            self._open.insert(0, os.open("..", os.O_RDONLY, dir_fd=self._open[0]))
-            if not os.path.samestat(os.fstat(self._open[0]), self._closed.pop()):
-                raise OSError(errno.ESTALE, "it was moved meanwhile; try again")
-        return self._open.pop()
-
-    def close(self) -> None:
-        """Leave all directories."""
-        self._closed.clear()
-        while self._open:
-            os.close(self._open.pop())
 
 
 def remove_tree(directory: int, name: str, path: str) -> None:

@@ -20,9 +20,9 @@ from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import Records
 from edgek.storage.files.sending import send_tree
 from edgek.storage.programs import python_module
-from edgek.storage.trees import by_descriptor
 from edgek.storage.trees.by_descriptor import opened, walk
 from edgek.storage.trees.errors import Refused
+from edgek.util import open_directories
 from tests.support import privileges
 
 
@@ -203,7 +203,7 @@ def test_du_and_rm_work_deeper_than_the_limits_of_paths_descriptors_and_the_stac
 
 def test_a_walk_does_not_follow_a_deep_directory_out_of_its_tree(places, monkeypatch):
     source, _, outside = places
-    monkeypatch.setattr(by_descriptor, "OPEN_MAX", 1)
+    monkeypatch.setattr(open_directories, "OPEN_MAX", 1)
     nest(source, 5)
     with opened(str(source), os.O_PATH) as directory:
         walked = walk(directory, ".", ".")

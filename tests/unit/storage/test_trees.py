@@ -16,13 +16,14 @@ from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import Records
 from edgek.storage.files.sending import send_tree
 from edgek.storage.layout import on_disk
-from edgek.storage.trees import by_descriptor, by_path
+from edgek.storage.trees import by_path
 from edgek.storage.trees.by_descriptor import opened, survey
 from edgek.storage.trees.errors import Refused
 from edgek.storage.trees.limit import PATH_BYTES_MAX, PathTooLong
 from edgek.storage.worker import listing
 from edgek.storage.worker.folders import sub_folders
 from edgek.storage.worker.transfer import stored
+from edgek.util.open_directories import OPEN_MAX
 from tests.support.storage import deep_trees
 from tests.support.storage.deep_trees import DEEPEST
 
@@ -154,7 +155,7 @@ def test_a_file_that_vanishes_is_left_out_unless_the_tree_may_not_change(volume)
 
 
 def test_a_walk_that_is_left_early_keeps_no_descriptor(volume):
-    deep_trees.put(volume, "d/" * 2 * by_descriptor.OPEN_MAX + "f")
+    deep_trees.put(volume, "d/" * 2 * OPEN_MAX + "f")
     before = len(os.listdir("/proc/self/fd"))
     assert on_disk.has_files(str(volume))
     assert len(os.listdir("/proc/self/fd")) == before

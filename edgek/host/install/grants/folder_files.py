@@ -13,23 +13,26 @@ import stat
 import struct
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
 
 from edgek.host.install.grants.idmap import opened
 from edgek.host.mounts.folders import SNAPSHOTS, Folder
+from edgek.util.open_directories import Directories
 from edgek.util.safe_text import shown
 
 ACCESS, DEFAULT = "system.posix_acl_access", "system.posix_acl_default"
 USER, NAMED_GROUP, ANYONE = 0x02, 0x08, 0xFFFFFFFF
 OWNER, GROUP, MASK, OTHER = ((tag, ANYONE) for tag in (0x01, 0x04, 0x10, 0x20))
 CAPABILITIES = "security.capability"
-DEPTH_MAX = 500  # Each level takes a stack frame and a descriptor.
 _VOLUMES = (".edgek", "pvc-")  # how names begin in the directory of a storage class
 SKIP_VOLUMES = "".join(f"-name '{name}*' -prune -o " for name in _VOLUMES).strip()  # for find
 
 Acl = dict[tuple[int, int], int]  # (tag, id) -> rwx
+# It gets a path to a file's descriptor, the file's status and the names from the top to the file.
+# It returns whether to enter a directory.
+Visit = Callable[[str, os.stat_result, Sequence[str]], bool]
 
 
 def share(top: int, folder: Folder, agent: int) -> None:
@@ -39,11 +42,11 @@ def share(top: int, folder: Folder, agent: int) -> None:
     Setuid and setgid files, and those with several hard links, get no entry either.
     """
 
-    def change(path: str, found: os.stat_result) -> bool:
+    def change(path: str, found: os.stat_result, names: Sequence[str]) -> bool:
         is_directory, is_own = stat.S_ISDIR(found.st_mode), found.st_uid == folder.owner
         if not (is_own or found.st_mode & 0o044 or found.st_ino == os.fstat(top).st_ino):
             return False
-        if Path(os.readlink(path)).name == SNAPSHOTS.parent.name:
+        if names[-1] == SNAPSHOTS.parent.name:
             return False
         access = _read(path, ACCESS) or {
             OWNER: found.st_mode >> 6 & 7,
@@ -60,14 +63,14 @@ def share(top: int, folder: Folder, agent: int) -> None:
             _allow(path, ACCESS, access, users, 6 | access[OWNER])
         return True
 
-    _walk(top, change)
+    _change_all(top, change)
 
 
 def unshare(top: int, folder: Folder, agent: int) -> None:
     """Remove edgek's entries, and the bits that would let others act as the owner. The owner's
     entries stay, because they open what pods have made."""
 
-    def change(path: str, found: os.stat_result) -> bool:
+    def change(path: str, found: os.stat_result, _names: Sequence[str]) -> bool:
         for name in (ACCESS, DEFAULT):
             if (acl := _read(path, name)).pop((USER, agent), None) is not None:
                 _write(path, name, acl)
@@ -78,22 +81,22 @@ def unshare(top: int, folder: Folder, agent: int) -> None:
             os.chmod(path, stat.S_IMODE(found.st_mode) & ~bits)
         return True
 
-    _walk(top, change)
+    _change_all(top, change)
 
 
 def disarm(top: int, report: Callable[[str], None]) -> None:
     """Remove every file's setuid and setgid bits and capabilities. Report its former mode."""
 
-    def change(path: str, found: os.stat_result) -> bool:
+    def change(path: str, found: os.stat_result, names: Sequence[str]) -> bool:
         mode, capable = stat.S_IMODE(found.st_mode), CAPABILITIES in _attributes(path)
         if stat.S_ISREG(found.st_mode) and (capable or mode & 0o6000):
             os.chmod(path, mode & ~0o6000)
             if capable:
                 os.removexattr(path, CAPABILITIES)
-            report(f"{shown(os.readlink(path).lstrip('/'))} ({mode:04o})")
+            report(f"{shown('/'.join(names[1:]))} ({mode:04o})")
         return True
 
-    _walk(top, change)
+    _change_all(top, change)
 
 
 def _attributes(path: str) -> list[str]:
@@ -143,19 +146,35 @@ def may_enter(
     )
 
 
-def _walk(
-    top: int, change: Callable[[str, os.stat_result], bool], name: str = ".", depth: int = 0
-) -> None:
-    """Call `change` for directories and regular files. It returns whether to enter a directory."""
-    if depth > DEPTH_MAX:
-        raise OSError(f"The folder has directories that are nested more than {DEPTH_MAX} deep.")
-    with suppress(FileNotFoundError), opened(name, os.O_PATH | os.O_NOFOLLOW, top) as fd:
-        path, found = f"/proc/self/fd/{fd}", os.fstat(fd)
-        if stat.S_ISREG(found.st_mode):
-            change(path, found)
-        elif stat.S_ISDIR(found.st_mode) and change(path, found):
-            for child in os.listdir(path):
-                _walk(fd, change, child, depth + 1)
+def _change_all(top: int, change: Visit) -> None:
+    """Call `change` for directories and regular files."""
+
+    def visit(path: str, found: os.stat_result, names: Sequence[str]) -> bool:
+        is_changed = stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode)
+        return is_changed and change(path, found, names)
+
+    walk(top, ".", visit)
+
+
+def walk(parent: int, top: str, visit: Visit) -> None:
+    """Visit the file `top` in `parent`, and all below it at any depth. No link is followed."""
+    names = list[str]()
+    unvisited = [[top]]  # for `parent`, and for each directory in `names`
+    with closing(Directories(parent)) as directories:
+        while names or unvisited[-1]:
+            if not unvisited[-1]:
+                del unvisited[-1], names[-1]
+                os.close(directories.pop())
+                continue
+            names.append(name := unvisited[-1].pop())
+            flags = os.O_PATH | os.O_NOFOLLOW
+            with suppress(FileNotFoundError), opened(name, flags, directories.innermost) as fd:
+                path, found = f"/proc/self/fd/{fd}", os.fstat(fd)
+                if visit(path, found, names) and stat.S_ISDIR(found.st_mode):
+                    unvisited.append(os.listdir(path))
+                    directories.push(os.dup(fd))
+                    continue
+            names.pop()
 
 
 def renumber_acls(path: str, new_uid: Callable[[int], int], new_gid: Callable[[int], int]) -> None:

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -94,11 +94,16 @@ def _take_over(top: int, uids: Ids, gids: Ids) -> None:
     new_uid = _renumbering(old_uids, uids)
     new_gid = _renumbering(old_gids, gids)
     os.fchmod(top, 0o700)  # The agent must not restore a half-renumbered snapshot.
-    for _, directories, files, parent in os.fwalk(SNAPSHOTS.name, dir_fd=top):
-        for name in (*directories, *files):
-            _renumber(name, parent, new_uid, new_gid)
-    for name in (SNAPSHOTS.name, _FIRST_ID):
-        _renumber(name, top, new_uid, new_gid)
+
+    def renumber_contents(path: str, _status: os.stat_result, names: Sequence[str]) -> bool:
+        if len(names) > 1:
+            _renumber(path, new_uid, new_gid)
+        return True
+
+    folder_files.walk(top, SNAPSHOTS.name, renumber_contents)
+    for name in (SNAPSHOTS.name, _FIRST_ID):  # They come last, because they tell the old ids.
+        with opened(name, os.O_PATH | os.O_NOFOLLOW, top) as fd:
+            _renumber(f"/proc/self/fd/{fd}", new_uid, new_gid)
 
 
 def _renumbering(old: Ids, new: Ids) -> Callable[[int], int]:
@@ -118,14 +123,12 @@ def _renumbering(old: Ids, new: Ids) -> Callable[[int], int]:
     return new_id
 
 
-def _renumber(
-    name: str, parent: int, new_uid: Callable[[int], int], new_gid: Callable[[int], int]
-) -> None:
-    """Change the ids of one file and of its ACLs, and keep its mode. No link is followed."""
-    with opened(name, os.O_PATH | os.O_NOFOLLOW, parent) as fd:
-        path = f"/proc/self/fd/{fd}"
-        status = os.fstat(fd)
-        os.chown(path, new_uid(status.st_uid), new_gid(status.st_gid))
-        if not stat.S_ISLNK(status.st_mode):
-            folder_files.renumber_acls(path, new_uid, new_gid)
-            os.chmod(path, stat.S_IMODE(status.st_mode))
+def _renumber(path: str, new_uid: Callable[[int], int], new_gid: Callable[[int], int]) -> None:
+    """Change the ids of one file and of its ACLs, and keep its mode.
+
+    `path` names a descriptor in /proc, so a link is changed itself."""
+    status = os.stat(path)
+    os.chown(path, new_uid(status.st_uid), new_gid(status.st_gid))
+    if not stat.S_ISLNK(status.st_mode):
+        folder_files.renumber_acls(path, new_uid, new_gid)
+        os.chmod(path, stat.S_IMODE(status.st_mode))

@@ -2,12 +2,14 @@
 
 import json
 import os
+import resource
 import subprocess
 import sys
 
 import pytest
 
 from edgek.host.mounts import fill
+from tests.support.storage import deep_trees
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="chroot needs root")
 
@@ -22,12 +24,16 @@ def volume(tmp_path):
     return tmp_path / "volume"
 
 
-def filled(volume, path="/data", **more):
+def run_fill(volume, path="/data", **more):
     request = {"root": str(volume.parent / "image"), "path": path, "volume": str(volume)}
     request |= more
     argv = [sys.executable, "-I", "-S", fill.__file__]
     done = subprocess.run(argv, input=json.dumps([request]).encode(), stdout=-1, check=True)
     assert json.loads(done.stdout) == [{"ok": None}]
+
+
+def filled(volume, path="/data", **more):
+    run_fill(volume, path, **more)
     return {str(p.relative_to(volume)): p.is_file() and p.read_text() for p in volume.rglob("*")}
 
 
@@ -46,6 +52,22 @@ def test_only_an_empty_or_half_filled_volume_is_filled(volume, left, after):
         (volume / name).write_text("old")
     assert fill.is_due(os.listdir(volume)) == (left != ["mine"])
     assert filled(volume) == after
+
+
+def test_a_tree_may_be_deeper_than_the_stack_and_the_limit_of_open_files(volume):
+    image, deep = volume.parent / "image/real", "d/" * 1100 + "file"
+    deep_trees.put(image, deep, "new")
+    deep_trees.put(volume, f"{fill.PARTIAL}/{deep}", "old")
+    os.utime(image / "d", (5, 5))
+    before = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
+    try:
+        run_fill(volume)
+        assert deep_trees.read(volume, deep) == "new"
+        assert (volume / "d").stat().st_mtime == 5
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, before)
+        deep_trees.remove(image, volume)
 
 
 def test_a_link_in_the_image_stays_in_the_image(volume):
