@@ -122,7 +122,8 @@ def test_an_upload_outlasts_a_power_cut_and_its_job_waits_for_the_host(lab, fold
     cluster("kill", server.name, name=NAME)
 
     start(bench, "default", "night", digest)
-    # The full-time host is the Job's home node, without which it gets no pod.
+    step = "edgek annotate job/night"  # The Job gets no pod without its home node.
+    until(lambda: step in bench.edgek("status", check=False), "the step that hands the Job over")
     bench.edgek("annotate", "job/night", f"edgek.dev/home={bench.name}", "--overwrite")
     waits_with(bench, "default", f"they may be on {server.name}")
     cluster("restart", server.name, name=NAME)
