@@ -120,11 +120,10 @@ def test_an_upload_outlasts_a_power_cut_and_its_job_waits_for_the_host(lab, fold
     server, bench = lab
     digest, _ = upload(bench, "default", folder)
     cluster("kill", server.name, name=NAME)
+    # Until then, a new Job would have the server as its home node, and would get no pod.
+    until(lambda: "dead" in bench.edgek("members"), "the bench misses the server")
 
     start(bench, "default", "night", digest)
-    step = "edgek annotate job/night"  # The Job gets no pod without its home node.
-    until(lambda: step in bench.edgek("status", check=False), "the step that hands the Job over")
-    bench.edgek("annotate", "job/night", f"edgek.dev/home={bench.name}", "--overwrite")
     waits_with(bench, "default", f"they may be on {server.name}")
     cluster("restart", server.name, name=NAME)
 
