@@ -157,6 +157,7 @@ class Clustering:
             nursery.start_soon(follower.run)
             await nursery.start(self._gossip)
             self.parts.replication = await nursery.start(self._replicate, follower)
+            nursery.start_soon(self._dial_all_once_joined, self.parts.replication)
             self.cache.observe(self._note_member)
             self.cache.snapshot.copies = self.parts.replication.copies
             name, repair = self.config.node_name, self.parts.replication.repair
@@ -301,8 +302,16 @@ class Clustering:
             on_stall=self._drift,
             on_difference=partial(differences.report, self.health, self.config.node_name),
             follower=follower,
+            dialable=self.peers.directory.dialable,
             task_status=task_status,
         )
+
+    async def _dial_all_once_joined(self, running: Replication) -> None:
+        """Also save the keys of the members that the issuer did not name."""
+        if self.cache.is_joining():
+            await self.cache.wait_joined()
+            running.follow(self.membership.view)
+            self.peers.remember()
 
     def _drift(self, adrift: bool) -> None:
         """Both sides treat each other as unreachable until replication reconnects."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -43,7 +43,7 @@ from edgek.errors import (
     Unavailable,
 )
 from edgek.host.facts.ranges import unusual
-from edgek.util.classes import Factory, define
+from edgek.util.classes import Factory, define, evolve
 from edgek.util.net.sockets import plain_address
 
 log = logging.getLogger(__name__)
@@ -204,8 +204,10 @@ class Admission:
             raise name_taken(ask.node_name, self._membership.view) from None
 
     def _peers(self) -> tuple[Seed, ...]:
-        """This node first, then all live ones."""
-        return (self._me(), *live_seeds(self._membership.view, self._directory))
+        """This node first, then all others. The newcomer copies the store from these alone."""
+        view, saved = self._membership.view, self._trust.seeds()
+        live = live_seeds(view, self._directory)
+        return (self._me(), *live, *unreachable_seeds(saved, live, self._directory))
 
 
 async def _check_way_back(ask: Ask, remote: str, me: Seed, pods_port: int) -> None:
@@ -262,6 +264,20 @@ def live_seeds(view: View, directory: Directory) -> tuple[Seed, ...]:
                 Seed(peer.name, peer.node_id, peer.address, peer.gossip_port, peer.peer_port, key)
             )
     return tuple(found)
+
+
+def unreachable_seeds(
+    saved: Iterable[Seed], live: Iterable[Seed], directory: Directory
+) -> tuple[Seed, ...]:
+    """The saved peers that are not live and are still members, with their pinned keys."""
+    names = {seed.name for seed in live}
+    return tuple(
+        evolve(seed, public_key=pin.public_key)
+        for seed in saved
+        if seed.name not in names
+        and (pin := directory.pin(seed.name)) is not None
+        and pin.node_id == seed.node_id
+    )
 
 
 def name_taken(name: str, view: View) -> Forbidden:

@@ -3,6 +3,8 @@
 OpenSSL has already verified the CA's signature and that the peer holds the key. The rules are:
 
     different cluster id                refused
+    this node is still joining          only the members that the issuer named are accepted,
+                                        because the store may not show a removal yet
     Member with this name, id and key   accepted even if expired, because the host may have been
                                         off for a month or have booted with its clock in 1970
     Member with this name, another key  refused, because two hosts have the same name
@@ -18,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.membership import Peer
 from edgek.cluster.security.certificates import Certified
 from edgek.cluster.store.api import Store
 from edgek.errors import PeerRefused, Removed
@@ -50,8 +53,8 @@ class Directory:
     """Looks up members in the store's Member objects.
 
     Until these have replicated, `known` supplies the peers that the issuer named, so that a new
-    node with a wrong clock can still authenticate them. While the node `is_joining`, those also
-    outrank its store, which replays history and may show a former host of the same name.
+    node with a wrong clock can still authenticate them. While the node `is_joining`, only those
+    count. Its store then replays history, in which a removed host is unknown or still a member.
     """
 
     _store: Store
@@ -62,13 +65,28 @@ class Directory:
         """The pin of the current Member with that name."""
         doc = self._store.get(ObjectKey(MEMBER, "", name))
         if self._is_joining() or (doc is None and not self.is_deleted(name)):
-            named = next((p for p in self._known() if p.name == name and p.public_key), None)
-            if named is not None:
+            named = next((p for p in self._named() if p.name == name), None)
+            if named is not None or self._is_joining():
                 return named
         if doc is None or doc["metadata"].get("deletionTimestamp"):
             return None
         spec = doc.get("spec") or {}
         return Pin(name, str(spec.get("nodeID") or ""), str(spec.get("publicKey") or ""))
+
+    def must_wait(self, node_id: str) -> bool:
+        """Whether that node is refused until this one has joined and can tell if it is a member."""
+        return self._is_joining() and all(p.node_id != node_id for p in self._named())
+
+    def dialable(self, peers: Iterable[Peer]) -> list[Peer]:
+        """The peers that need not wait. A joining node must find its neighbours among them."""
+        if not self._is_joining():
+            return list(peers)
+        named = {p.node_id for p in self._named()}
+        return [peer for peer in peers if peer.node_id in named]
+
+    def _named(self) -> list[Pin]:
+        """A peer that was saved without a key was only heard of in gossip."""
+        return [p for p in self._known() if p.public_key]
 
     def is_deleted(self, name: str) -> bool:
         """Whether a Member of that name was removed and has not been recreated."""
@@ -84,6 +102,13 @@ def authenticate(
         raise PeerRefused(
             f"talk to {cert.name}: it belongs to cluster {cert.cluster_id}, not to {cluster_id}",
             hint="clusters cannot be merged; to move a host, run edgek join on it",
+        )
+    if directory.must_wait(cert.node_id):
+        raise PeerRefused(
+            f"talk to {cert.name}: a host that is still copying the cluster's objects talks only "
+            "to the members that it was told of",
+            hint="wait until it has caught up; if those members are gone for good, run edgek node "
+            "remove for the new host, then edgek join on it",
         )
     pin = directory.pin(cert.name)
     if pin is None:

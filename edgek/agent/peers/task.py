@@ -17,7 +17,7 @@ from pathlib import Path
 import trio
 
 from edgek.agent.peers import imports
-from edgek.agent.peers.admission import Admission, live_seeds
+from edgek.agent.peers.admission import Admission, live_seeds, unreachable_seeds
 from edgek.agent.peers.dialer import Dialer
 from edgek.agent.peers.directory import MEMBER, Directory, PeerIdentity, Pin
 from edgek.agent.peers.keys import ALPN as KEYS
@@ -187,9 +187,7 @@ class Peers:
         live = live_seeds(self._membership.view, self.directory)
         if not live:
             return  # This node is alone or isolated, so keep the saved addresses.
-        names = {seed.name for seed in live}
-        unreachable = (s for s in self._trust.seeds() if s.name not in names)
-        kept = [s for s in unreachable if self.directory.pin(s.name) is not None]
+        kept = unreachable_seeds(self._trust.seeds(), live, self.directory)
         try:
             self._trust.save_seeds((*live, *kept))
         except StoreUnavailable as error:

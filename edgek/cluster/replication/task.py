@@ -20,7 +20,7 @@ from __future__ import annotations
 import logging
 import random
 import secrets
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
@@ -91,6 +91,7 @@ class Follower(Protocol):
 
 
 Dial = Callable[[Peer, str], Awaitable[trio.abc.Stream]]  # peer, protocol; authenticates the peer
+Dialable = Callable[[Iterable[Peer]], list[Peer]]  # those of the peers that `Dial` would accept
 OnConflict = Callable[[ObjectKey, tuple[Conflict, ...]], Awaitable[None]]
 OnDifference = Callable[[Mapping[str, frozenset[bytes]]], None]  # peer's name -> encoded keys
 
@@ -144,6 +145,7 @@ async def run(
     on_stall: Callable[[bool], None] | None = None,
     on_difference: OnDifference | None = None,
     follower: Follower | None = None,
+    dialable: Dialable = list,
     task_status: trio.TaskStatus[Replication] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Replicate with the view's peers until cancelled. Startup completes at once and yields the
@@ -156,6 +158,7 @@ async def run(
             store, membership, dial, nursery, cluster_id, version, members, on_conflict, follower
         )
         replication.on_difference = on_difference
+        replication.dialable = dialable
         store.replica.listen(replication.note_progress)
         try:
             store.listen(replication.note_refusal)
@@ -207,6 +210,7 @@ class Replication:
         self._closed = False
         self._differences: Mapping[str, frozenset[bytes]] = {}  # as last reported
         self.on_difference: OnDifference | None = None
+        self.dialable: Dialable = list  # Call `follow` when its answer changes.
         self.current = trio.Event()  # set once this store has caught up with a peer
 
     def close(self) -> None:
@@ -245,7 +249,7 @@ class Replication:
             return
         me = self._me
         peers = {p.node_id: p for p in view.others() if p.node_id != me}
-        self._wanted = wanted(me, peers.values())
+        self._wanted = wanted(me, self.dialable(peers.values()))
         for node_id in self._dialers.want(me, self._wanted, peers):
             live = self._streams.get(node_id)
             if live is None:

@@ -4,6 +4,8 @@ Pods on other nodes are left to those nodes' agents, and an absent Node object i
 removal. A finalizer holds a deleted Node until its pods are gone. If its host is still live, its
 own agent handles the deletion by registering again. A pod that the other side of a partition bound
 to a removed node is deleted once both the Node and the Member are known to be deleted.
+A Node that outlives its Member is deleted too. A removed host that still runs registers it again,
+and a member that has not heard of the removal passes that on.
 It also deletes the one-off pods that ask to be removed when they have ended.
 """
 
@@ -14,6 +16,7 @@ from collections.abc import Iterator
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import ONE_OFF
@@ -23,18 +26,37 @@ from edgek.controllers.nodes.node import PODS_FINALIZER
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import edit, revision, with_finalizer
+from edgek.util.classes import frozen
 
 DELETES_MAX = 500  # per transaction; the next event brings the rest
+# A new host may have the name of a removed one, and its Node may arrive before its Member.
+LEFTOVER_S = 60.0
+
+
+@frozen
+class _Leftover:
+    uid: str | None
+    since: float  # when this agent first saw that Node without a Member
 
 
 def make(node_name: str) -> Controller:
     """Build the controller. It leaves the Node and pods of this host (`node_name`) alone."""
+    leftovers: dict[str, _Leftover] = {}  # by name
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         if key.kind == Node.KIND:
             node = snapshot.get(Node, "", key.name)
+            seen = leftovers.pop(key.name, None)
             if node is None or node.metadata.name == node_name:
                 return DONE
+            if _is_leftover(node, snapshot):
+                uid = node.metadata.uid
+                if seen is None or seen.uid != uid:
+                    seen = _Leftover(uid, now)
+                leftovers[key.name] = seen
+                if wait_s := times.left_s(seen.since, LEFTOVER_S, now):
+                    return Result(requeue_after_s=wait_s)
+                return Result((Delete(node.key, uid=uid),))
             return reconcile_removed(node, snapshot)
         pod = snapshot.get(Pod, key.namespace, key.name)
         return DONE if pod is None else reconcile_pod(pod, snapshot)
@@ -95,6 +117,13 @@ def _is_orphan(pod: Pod, snapshot: Snapshot) -> bool:
     )
 
 
+def _is_leftover(node: Node, snapshot: Snapshot) -> bool:
+    """Return whether the Node's Member is known to be deleted, and the Node is not."""
+    member = ObjectKey(Member.KIND, "", node.metadata.name)
+    is_removed = snapshot.find(member) is None and snapshot.is_deleted(member)
+    return is_removed and node.metadata.deletion_timestamp is None
+
+
 def is_live(node: Node, snapshot: Snapshot) -> bool:
     """Return whether a live member, which has not been removed, has the Node's name."""
     member = snapshot.get(Member, "", node.metadata.name)
@@ -122,7 +151,7 @@ def _key_of_member(member: Member, snapshot: Snapshot) -> Iterator[ObjectKey]:
 
 
 def _key_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    if node.metadata.deletion_timestamp is not None:
+    if node.metadata.deletion_timestamp is not None or _is_leftover(node, snapshot):
         yield node.key
     if snapshot.find(node.key) is None:
         for pod in snapshot.on_node(node.metadata.name):

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 import attrs
 from attrs import define, field
 
+from edgek.agent.peers.directory import Directory, Pin
 from edgek.agent.wiring import registry as wiring
 from edgek.agent.wiring.host import Host
 from edgek.api.cluster import Member
@@ -223,6 +224,8 @@ class Agent:
         self.cache = TurnCache(self.wake)
         self.snapshot = self.cache.snapshot
         self.cache.set_behind(self.machine.behind)
+        named = partial(self.world.named.get, self.node_id, ())
+        self.directory = Directory(self.store, named, self.cache.is_joining)
         self.snapshot.tombstoned = self.store.tombstoned
         self.snapshot.is_deleted = self.store.is_deleted
         self.snapshot.copies = lambda obj: copies(
@@ -357,6 +360,8 @@ class Agent:
                 self.cache.set_behind(backlog.behind)
             if was_joining:
                 self._shun()
+                if not self.cache.is_joining():
+                    self.links.follow_anew()
 
     def _free(self) -> list[Loop]:
         """Those that have a worker who does not wait for the disk."""
@@ -532,6 +537,7 @@ class Agent:
         """As `edgek.agent.clustering.RemovedMembers`."""
         if self.cache.is_joining():
             return
+        self.world.named[self.node_id] = self._pins()
         members = self.snapshot.list(Member)
         staying = {m.spec.node_id for m in members if m.metadata.deletion_timestamp is None}
         leaving = {m.spec.node_id for m in members} - staying
@@ -545,6 +551,13 @@ class Agent:
             self.shunned = frozenset(ids)
             self.core.refuse(self.shunned, self.now)
             self.gossip()
+
+    def _pins(self) -> tuple[Pin, ...]:
+        """The members that it would name to a newcomer, or save in peers.json."""
+        if self.cache.is_joining():
+            return (Pin(self.name, self.node_id, "key"), *self.world.named[self.node_id])
+        staying = (m for m in self.snapshot.list(Member) if not m.metadata.deletion_timestamp)
+        return tuple(Pin(m.metadata.name, m.spec.node_id, "key") for m in staying)
 
     # --- gossip ----------------------------------------------------------------------------------
 
@@ -617,6 +630,7 @@ class Agent:
         self.ledger.given[name] = given
         try:
             self.commit(*writes, who=f"admit {name}")
+            self.world.named[node_id] = self._pins()
             self.pump()
         finally:
             del self.ledger.given[name]

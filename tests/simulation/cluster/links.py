@@ -72,6 +72,14 @@ class Links:
             self._keeping = True
             self.net.after(self.net.rng.uniform(*KEEP_S), self._keep, self.agent.place)
 
+    def follow_anew(self) -> None:
+        """The agent has joined, so it may dial every member."""
+        if self._seen is not None and self._wanted != wanted(
+            self.agent.node_id, self._seen.others()
+        ):
+            self._seen = None
+            self.keep()
+
     def _keep(self) -> None:
         self._keeping = False
         agent = self.agent
@@ -94,7 +102,8 @@ class Links:
         """A stream that only the other end wants is his to dial, and to end."""
         me, others = self.agent.node_id, view.others()
         self._seen, self._live = view, {p.node_id: p.address for p in others}
-        before, self._wanted = self._wanted, wanted(me, others)
+        dialable = self.agent.directory.dialable(others)
+        before, self._wanted = self._wanted, wanted(me, dialable)
         self._lingering = (self._lingering | before) - self._wanted
         self._dialed = self._wanted - {p for p in neighbours(me, self._live) if dials(p, me)}
 
@@ -106,6 +115,8 @@ class Links:
         def accept() -> None:
             there = agent.world.agent_at(place)
             if there is None or agent.gone or agent.node_id in there.shunned:
+                return
+            if there.directory.must_wait(agent.node_id) or agent.directory.must_wait(there.node_id):
                 return
             if agent.machine.walled or there.machine.walled:
                 return

@@ -39,6 +39,7 @@ from tempfile import TemporaryDirectory
 
 from attrs import frozen
 
+from edgek.agent.peers.directory import Pin
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node, Service
 from edgek.api.meta import ObjectKey
@@ -105,6 +106,7 @@ class ClusterWorld:
         self.steady = False  # all is well, and has been for a while
         self.machines: dict[str, Machine] = {}  # by name
         self._at: dict[str, Machine] = {}  # by place
+        self.named: dict[str, tuple[Pin, ...]] = {}  # each host's peers.json, by its node id
         self.conflicts: set[object] = set()
         self.makers: dict[ObjectKey, set[str]] = {}  # who has created an object of that name
         self.buried: set[str] = set()  # uids that some store has shown to be dead

@@ -12,6 +12,7 @@ from random import Random
 
 from attrs import define, field
 
+from edgek.agent.peers.directory import Directory
 from edgek.cluster.gossip.events import Changed
 from edgek.cluster.gossip.messages import SEAL_BYTES, Alive
 from edgek.cluster.gossip.outbox import Datagram
@@ -55,6 +56,7 @@ class Member:
         self.store = MemoryStore(
             cluster_id="sim", node_key=self.name, clock=lambda: START + crowd.net.now, limits=LIMITS
         )
+        self.directory = Directory(self.store)
         self.exchange = Exchange(self.store.replica, "sim", Random(crowd.rng.random()))
         self.store.replica.listen(self._progress)
         self.core = Swim(alive, LAN, Random(crowd.rng.random()), 0.0)

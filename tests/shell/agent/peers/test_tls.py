@@ -118,6 +118,44 @@ async def test_a_joining_host_takes_its_issuer_for_no_former_host_of_that_name(t
             await echo(first, second)
 
 
+@pytest.mark.parametrize("replays_its_member", [False, True])
+async def test_a_joining_host_talks_to_no_removed_one(tmp_path, replays_its_member):
+    first, removed = await pair(tmp_path)
+    async with together(first, removed):
+        first.peers.remember()
+        await first.cluster.remove_node("n2", force=False)
+        await make_host(tmp_path / "3", "n3").cluster.join(line(first), "")
+        new = make_host(tmp_path / "3", "n3", caught_up=trio.Event())
+        async with running(new, found=False):
+            new.members.show(first.peer(), removed.peer())
+            if replays_its_member:
+                await new.knows(removed)
+            new.peers.remember()
+            for ends in ((removed, new), (new, removed)):
+                with pytest.raises(PeerRefused, match="n2: a host that is still copying"):
+                    await echo(*ends)
+            assert new.peers.directory.dialable(new.members.view.others()) == [first.peer()]
+            assert (await echo(first, new))[0] == b"hello"
+
+
+async def test_a_joining_host_talks_to_a_member_that_was_away_and_later_to_all(tmp_path):
+    first, away = await pair(tmp_path)
+    caught_up = trio.Event()
+    async with together(first, away):
+        first.peers.remember()
+        first.lost(away)
+        for name in ("n3", "n4"):
+            await make_host(tmp_path / name, name).cluster.join(line(first), "")
+        new = make_host(tmp_path / "n3", "n3", caught_up=caught_up)
+        later = make_host(tmp_path / "n4", "n4")
+        async with running(new, later, found=False):
+            assert (await echo(new, away))[0] == b"hello"
+            with pytest.raises(PeerRefused, match="still copying"):
+                await echo(later, new)
+            caught_up.set()
+            assert (await echo(later, new))[0] == b"hello"
+
+
 async def test_a_removed_member_is_refused_and_told_so(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
