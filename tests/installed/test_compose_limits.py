@@ -15,6 +15,7 @@ services:
   app: {image: registry.test:5000/app:1, pids_limit: 5000, ulimits: {nofile: 4000}}
 """
 LIMITS = "/etc/security/limits.conf"
+SHOW_LIMIT = "eventually edgek compose exec app sh -c 'ulimit -Hn'"
 
 
 @pytest.fixture
@@ -32,13 +33,11 @@ def edgek(rigs):
 def test_lowered_limits_are_raised_as_up_says(edgek):
     host = edgek.host
     folder = edgek.write_files(Sequence("search", {"compose.yaml": PROJECT}, [], [], True, []))
-    up = "edgek compose up -d && eventually edgek compose exec app sh -c 'ulimit -Hn'"
-    host.run(
-        f"cat >> {LIMITS}", "* hard nofile 3000\n"
-    )  # A rig cannot exceed the machine's limits.
+    # A rig cannot exceed the machine's limits.
+    host.run(f"cat >> {LIMITS}", "* hard nofile 3000\n")
     host.reboot()
     host.settle()
-    lowered = edgek.run_line(folder, up)
+    lowered = edgek.run_line(folder, f"edgek compose up -d && {SHOW_LIMIT}")
     assert lowered.stdout == "3000\n", lowered.stderr
     assert re.findall(r"lowered to (\d+)", lowered.stderr) == ["2048", "3000"]
 
@@ -46,6 +45,7 @@ def test_lowered_limits_are_raised_as_up_says(edgek):
     host.run("sed -i '1i container_pids_max = 5000' /etc/edgek/agent.toml")
     host.reboot()
     host.settle()
-    raised = edgek.run_line(folder, up)
+    recreate = re.search("reboot, and run `(.*)`", lowered.stderr)[1]
+    raised = edgek.run_line(folder, f"{recreate} && {SHOW_LIMIT}")
     assert raised.stdout == "4000\n", raised.stderr
     assert "lowered" not in raised.stderr

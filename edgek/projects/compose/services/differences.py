@@ -74,7 +74,8 @@ def _warn_of_ulimits(draft: Draft, unit: Unit) -> None:
         if message := _lowered(draft, name, at["hard"]):
             is_count = name == "nofile" and at["hard"].value > 0
             line = f"edgek hard {name} {at['hard'].value if is_count else 'unlimited'}"
-            draft.warn(at, message, f"add `{line}` to /etc/security/limits.conf, and reboot")
+            setting = f"add `{line}` to /etc/security/limits.conf"
+            draft.warn(at, message, f"{setting}, reboot, and {_RECREATE}")
 
 
 def _lowered(draft: Draft, name: str, asked: Node) -> str:
