@@ -1,5 +1,9 @@
-"""Every `edgek` command line in the README and the manual has a real verb and real options."""
+"""Every `edgek` command line in the README and the manual has a real verb and real options.
 
+So has each that a simulation types, since only a long run reaches the rare ones.
+"""
+
+import ast
 import re
 
 import click
@@ -87,3 +91,20 @@ def test_a_page_names_only_commands_and_options_that_exist(page):
 )
 def test_mistakes_are_found(page, expected):
     assert [unknown_word(words) for words in command_lines(page)] == expected
+
+
+def typed_lines(source):
+    """Yield the words after `edgek` in each string that starts with it. X stands for a value."""
+    for node in ast.walk(ast.parse(source)):
+        parts = node.values if isinstance(node, ast.JoinedStr) else [node]
+        text = "".join(str(part.value) if isinstance(part, ast.Constant) else "X" for part in parts)
+        if text.startswith("edgek "):
+            yield re.findall(WORD, text)[1:]
+
+
+def test_the_simulations_type_only_commands_and_options_that_exist():
+    sources = [path.read_text() for path in (ROOT / "tests" / "simulation").rglob("*.py")]
+    lines = [words for source in sources if '"edgek ' in source for words in typed_lines(source)]
+    assert lines
+    wrong_on_purpose = "volume recover --all"  # in storage/test_recovery.py
+    assert {" ".join(words) for words in lines if unknown_word(words)} == {wrong_on_purpose}

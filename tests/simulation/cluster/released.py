@@ -15,6 +15,7 @@ from edgek.controllers.partition import home
 from tests.support import release
 
 QUEUE = "controllers.scheduler.queue"
+PART_TIME = "cluster.cache.part_time"
 RULES = ("gate", "may_bind", "inherited", "may_be_stale")
 
 
@@ -27,16 +28,22 @@ def level(machine):
     return release.level_of(machine.release) if machine.release else levels.LEVEL
 
 
+def source_of(commit, name):
+    path = f"{commit}:edgek/{name.replace('.', '/')}.py"
+    return subprocess.check_output(["git", "-C", release.ROOT, "show", path], text=True)
+
+
 @cache
 def module(commit, name):
-    """Return a release's module. It imports today's modules, except for the release's queue."""
-    path = f"{commit}:edgek/{name.replace('.', '/')}.py"
-    source = subprocess.check_output(["git", "-C", release.ROOT, "show", path], text=True)
+    """Return a release's module. It imports today's modules, except for QUEUE and PART_TIME."""
+    source = source_of(commit, name)
     if (line := f"from edgek.{QUEUE} import") in source:
         source = source.replace(line, f"from {module(commit, QUEUE).__name__} import")
     made = ModuleType(f"released_{commit}_{name.replace('.', '_')}")
     sys.modules[made.__name__] = made
-    exec(compile(source, path, "exec"), made.__dict__)
+    exec(compile(source, f"{commit}:{name}", "exec"), made.__dict__)
+    if getattr(vars(made).get("part_time"), "__name__", "") == f"edgek.{PART_TIME}":
+        vars(made)["part_time"] = module(commit, PART_TIME)
     return made
 
 

@@ -49,6 +49,8 @@ CHECKED_S = 65.0  # A node looks at its disks once a minute.
 OFF_S = (30.0, 120.0)  # until a host that a person has switched off is started again
 NOTICED_S = 10.0  # until the others miss a host
 SNAPSHOTS = ("monday", "friday")
+RECOVER = "edgek volume recover {claim} --from {name} --yes"
+DELETE_SNAPSHOT = "edgek volume delete-snapshot {claim} {name}"
 STEP = re.compile(r"(\S+) (?:storage:|person:|runs|ends) ")  # in the trace, with its host
 FAILOVER_STEPS, MOVE_STEPS = 14, 24  # about as many as each takes for one claim
 
@@ -237,7 +239,7 @@ class Keepers:
         elif roll < 0.65:
             terminal.run(agent, f"edgek volume snapshot {claim} {snapshot}")
         elif roll < 0.80:
-            self._use_snapshot(agent, "restore" if roll < 0.76 else "delete-snapshot")
+            self._use_snapshot(agent, RECOVER if roll < 0.76 else DELETE_SNAPSHOT)
         elif roll < 0.83:
             self._purge(agent)
         elif roll < 0.95:
@@ -305,10 +307,10 @@ class Keepers:
                 with self._accident_within(FAILOVER_STEPS):
                     self._fail_over(agent, command)
 
-    def _use_snapshot(self, agent: Agent, verb: str) -> None:
+    def _use_snapshot(self, agent: Agent, command: str) -> None:
         if items := (self._json(agent, "edgek volume snapshots") or {}).get("items"):
             item = self.rng.choice(items)
-            terminal.run(agent, f"edgek volume {verb} {item['claim']} {item['name']}")
+            terminal.run(agent, command.format_map(item))
 
     def _purge(self, agent: Agent) -> None:
         if item := self._entry(agent):
