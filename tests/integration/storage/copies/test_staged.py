@@ -163,9 +163,9 @@ async def test_a_point_in_use_is_not_renewed(project):
     await project.renew("one")
     await project.stage("two")
     async with project.far.kept(NAMES):
-        with pytest.raises(Conflict, match="in use"):
+        with pytest.raises(Conflict, match="used for a recovery"):
             await project.near.switch(FAR, NAMES, "two")
-        with pytest.raises(Conflict, match="in use"):
+        with pytest.raises(Conflict, match="used for a recovery"):
             await project.near.send(project.pair.volume, FAR, NAMES[0], pause=nullcontext)
         assert await project.held() == ["one", "one"]
 
