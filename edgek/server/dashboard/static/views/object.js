@@ -25,6 +25,8 @@ export default function ObjectView({ plural, namespace = "-", name = "", query }
   const tab = Object.hasOwn(tabs, query.get("tab")) ? query.get("tab") : "summary";
   const node = kind === "Pod" && object.spec.nodeName;
   const hasStory = kind === "Node" || kind === "Namespace" || Boolean(podTemplate(object));
+  // A host's `why` has figures that change all the time, and that add nothing to its story.
+  const version = JSON.stringify([metadata.resourceVersion, why?.state, tree, timeline]);
   return html`<div class="object">
     <p class="muted object-kind">${kind}${metadata.namespace && ` in ${metadata.namespace}`}
       ${node && html`, on <${ObjectLink} plural="nodes" name=${node} />`}</p>
@@ -51,7 +53,7 @@ export default function ObjectView({ plural, namespace = "-", name = "", query }
         ${tree?.children.length > 0 && !gone && html`<${Section} title="Owners and children"><${Tree} branches=${[tree]} object=${object} /><//>`}
         ${!hasStory && html`<${Section} title="Timeline"><${Transitions} entries=${timeline} /><//>`}
       </div>
-      ${hasStory && html`<${Timeline} plural=${plural} namespace=${namespace} name=${name} version=${found} />`}
+      ${hasStory && html`<${Timeline} plural=${plural} namespace=${namespace} name=${name} version=${version} />`}
       <${Section} title="Events"><${EventsOf} object=${object} /><//>`}
   </div>`;
 }
