@@ -26,7 +26,7 @@ export default function ObjectView({ plural, namespace = "-", name = "", query }
   const node = kind === "Pod" && object.spec.nodeName;
   const hasStory = kind === "Node" || kind === "Namespace" || Boolean(podTemplate(object));
   // A host's `why` has figures that change all the time, and that add nothing to its story.
-  const version = JSON.stringify([metadata.resourceVersion, why?.state, tree, timeline]);
+  const version = JSON.stringify([metadata.resourceVersion, why?.settled.state, tree, timeline]);
   return html`<div class="object">
     <p class="muted object-kind">${kind}${metadata.namespace && ` in ${metadata.namespace}`}
       ${node && html`, on <${ObjectLink} plural="nodes" name=${node} />`}</p>
