@@ -17,6 +17,7 @@ from typing import Any
 # The parts of messages that are read here. Most of their writers use them too.
 ROLLED_BACK = "an update was rolled back with its data"
 RESTORED_FROM = "it was restored from"  # begins the cause of a restore in place of a failover
+RECOVERED_FROM = "it was recovered from"  # begins the cause of a loss by `volume recover`
 UNDONE = "a person undid the update with its data"
 EMPTIED = "most of its data was removed between"  # followed by "TIME and TIME"
 FOLDER_MISSING = "is missing, although pods have used it"
@@ -159,6 +160,12 @@ def facts_of_fault(fault: str) -> tuple[dict[str, str], tuple[str, ...]]:
 def is_rollback(cause: str) -> bool:
     """Return whether the cause of a claim's loss is the rollback of an update."""
     return cause == ROLLED_BACK
+
+
+def is_recovery(cause: str) -> bool:
+    """Return whether the cause of a claim's loss is that it went on from a snapshot, a replica or a
+    backup. The loss of a return to a former volume may begin long before that one's last write."""
+    return bool(re.match(f"{RECOVERED_FROM} the copy (snapshot|replica|backup)-", cause))
 
 
 def emptied_at(cause: str) -> float | None:

@@ -116,6 +116,19 @@ def _is_mended(loss: Loss, every: list[Loss]) -> bool:
             if rewind.since < loss.noticed <= rewind.until:
                 return True
             instant = rewind.since
+    return is_recovered(loss, every, math.inf)
+
+
+def is_recovered(emptying: Loss, every: list[Loss], instant: float) -> bool:
+    """Return whether the claim's data of an instant comes from a copy from before the emptying,
+    which a recovery or a rollback has put in place of the emptied volume."""
+    for later in sorted(every, key=lambda each: -each.until):
+        if later.noticed or later.until >= instant:
+            continue
+        is_switch = (later.is_rollback() and later.copy) or parsed_texts.is_recovery(later.cause)
+        if is_switch and BEGINNING < later.since <= emptying.until:
+            return 0 < emptying.noticed <= later.until
+        instant = later.since  # Any other loss may have brought the emptied data back.
     return False
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from attrs import evolve
 
+from edgek.api import parsed_texts
 from edgek.api.copies import BACKUP, BOUND, EMPTY, RELEASED, REPLICA, KnownCopy, is_covered
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
@@ -154,7 +155,7 @@ def gap(claim: PersistentVolumeClaim, copy: KnownCopy, snapshot: Snapshot, now: 
     source = "an empty volume" if copy.kind == EMPTY else f"the copy {short_name(copy)}"
     source += " of another cluster" if copy.foreign else ""
     since = lost_since(claim, copy, snapshot, now)
-    return Gap(f"it was recovered from {source} on host {copy.node}", since or now, now)
+    return Gap(f"{parsed_texts.RECOVERED_FROM} {source} on host {copy.node}", since or now, now)
 
 
 def promotable(

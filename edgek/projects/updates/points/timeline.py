@@ -129,11 +129,14 @@ def _doubtful(
 
     An emptying is only known to lie between two copies. Sizes tell about the entries in between."""
     for claim in snapshot.list(PersistentVolumeClaim, project):
-        for loss in losses.of(claim):
+        every = losses.of(claim)
+        for loss in every:
             noticed = loss.noticed
             if not noticed or _is_in_gap(noticed, gaps):
                 continue
             for entry in (entry for entry in entries if _second_of(entry) > loss.until):
+                if losses.is_recovered(loss, every, _second_of(entry)):
+                    continue
                 is_later = _second_of(entry) >= noticed
                 if is_later or _has_shrunk(entry, claim.key.name, loss, entries):
                     yield entry

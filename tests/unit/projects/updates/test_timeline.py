@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
+from edgek.api import parsed_texts
 from edgek.api.copies import KnownCopy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cli.projects import listing
@@ -256,6 +257,36 @@ def test_a_restore_ends_the_doubt_about_later_backups_without_a_dismissal():
     site.notice_emptying(site.now)
     site.go_to(site.chosen())
     assert site.copy() == site.chosen()
+
+
+RECOVERED = f"{parsed_texts.RECOVERED_FROM} the copy snapshot-c7025c on host n1"
+RETURNED = RECOVERED.replace("snapshot", "released")
+
+
+@pytest.mark.parametrize(
+    ("switches", "standing"),
+    [
+        pytest.param([(RECOVERED, 90, 130)], "Good", id="from before"),
+        pytest.param([(parsed_texts.ROLLED_BACK, 90, 130)], "Good", id="rollback"),
+        pytest.param([(RECOVERED, 90, 130), (RECOVERED, 135, 140)], "Good", id="and from later"),
+        pytest.param([(RECOVERED, 105, 130)], "Doubtful", id="from between the passes"),
+        pytest.param([(RECOVERED, 115, 130)], "Doubtful", id="from after"),
+        pytest.param([(RECOVERED, 80, 90)], "Doubtful", id="earlier recovery"),
+        pytest.param([(RECOVERED, losses.BEGINNING, 130)], "Doubtful", id="from nothing"),
+        pytest.param([(RECOVERED, 90, 130), ("promoted", 115, 140)], "Doubtful", id="and back"),
+        pytest.param([(RETURNED, 90, 130)], "Doubtful", id="former volume"),
+        pytest.param([("late writes", 90, 130)], "Doubtful", id="no recovery"),
+    ],
+)
+def test_a_volume_recovered_from_before_its_emptying_has_good_copies_again(switches, standing):
+    site = Site()
+    site.commit(*emptied.report(site.claim(), 100, 110))
+    for switch in switches:
+        site.commit(*losses.report(site.claim(), losses.Loss(*switch, NODE, "replaced")))
+    entries = [KnownCopy(kind="replica", name="", node="", epoch=0, time=at) for at in (120, 150)]
+    found = timeline.standings("default", entries, site.snapshot, 200)
+    assert list(found) == ["Doubtful", standing]
+    assert any(loss.noticed for loss in losses.pending(site.claim())) == (standing == "Doubtful")
 
 
 def test_the_last_full_copy_of_an_emptied_replica_is_a_point_with_the_version_of_its_time():
