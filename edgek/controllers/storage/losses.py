@@ -16,6 +16,7 @@ from edgek.api import parsed_texts
 from edgek.api.document import Document
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
+from edgek.api.kinds.pod_state import created_at
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
@@ -105,10 +106,10 @@ def pending(claim: PersistentVolumeClaim) -> list[Loss]:
 
     The others only keep their copies: a confirmed restore, and an emptying that was taken back."""
     every = of(claim)
-    return [loss for loss in every if not (loss.is_confirmed or _is_mended(loss, every))]
+    return [loss for loss in every if not (loss.is_confirmed or _is_mended(claim, loss, every))]
 
 
-def _is_mended(loss: Loss, every: list[Loss]) -> bool:
+def _is_mended(claim: PersistentVolumeClaim, loss: Loss, every: list[Loss]) -> bool:
     """Return whether the loss is an emptying that the claim's present data has not been through."""
     instant = math.inf  # It follows the data back through each rewind.
     for rewind in sorted(filter(Loss.is_rewind, every), key=lambda each: -each.until):
@@ -116,20 +117,29 @@ def _is_mended(loss: Loss, every: list[Loss]) -> bool:
             if rewind.since < loss.noticed <= rewind.until:
                 return True
             instant = rewind.since
-    return is_recovered(loss, every, math.inf)
+    return is_recovered(claim, loss, every, math.inf)
 
 
-def is_recovered(emptying: Loss, every: list[Loss], instant: float) -> bool:
+def is_recovered(
+    claim: PersistentVolumeClaim, emptying: Loss, every: list[Loss], instant: float
+) -> bool:
     """Return whether the claim's data of an instant comes from a copy from before the emptying,
     which a recovery or a rollback has put in place of the emptied volume."""
+    undated = (BEGINNING, created_at(claim))  # what a loss has for a copy of unknown age
     for later in sorted(every, key=lambda each: -each.until):
         if later.noticed or later.until >= instant:
             continue
-        is_switch = (later.is_rollback() and later.copy) or parsed_texts.is_recovery(later.cause)
-        if is_switch and BEGINNING < later.since <= emptying.until:
-            return 0 < emptying.noticed <= later.until
+        if _is_switch(later) and later.since not in undated and later.since <= emptying.until:
+            # A host that was cut off may have gone on with the emptied volume, and copied it.
+            others = (e for e in every if not (e.noticed or e.is_rewind() or _is_switch(e)))
+            has_rival = any(each.since <= later.until and instant <= each.until for each in others)
+            return 0 < emptying.noticed <= later.until and not has_rival
         instant = later.since  # Any other loss may have brought the emptied data back.
     return False
+
+
+def _is_switch(loss: Loss) -> bool:
+    return bool(loss.is_rollback() and loss.copy) or parsed_texts.is_recovery(loss.cause)
 
 
 def failed_over_with(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:

@@ -135,7 +135,7 @@ def _doubtful(
             if not noticed or _is_in_gap(noticed, gaps):
                 continue
             for entry in (entry for entry in entries if _second_of(entry) > loss.until):
-                if losses.is_recovered(loss, every, _second_of(entry)):
+                if losses.is_recovered(claim, loss, every, _second_of(entry)):
                     continue
                 is_later = _second_of(entry) >= noticed
                 if is_later or _has_shrunk(entry, claim.key.name, loss, entries):

@@ -14,7 +14,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cli.projects import listing
 from edgek.client.failure import Failure
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import emptied, losses
+from edgek.controllers.storage import emptied, losses, recovery
 from edgek.procedures import chooser, points
 from edgek.procedures.restore import choice
 from edgek.projects.project import Project
@@ -276,6 +276,7 @@ RETURNED = RECOVERED.replace("snapshot", "released")
         pytest.param([(RECOVERED, 90, 130), ("promoted", 115, 140)], "Doubtful", id="and back"),
         pytest.param([(RETURNED, 90, 130)], "Doubtful", id="former volume"),
         pytest.param([("late writes", 90, 130)], "Doubtful", id="no recovery"),
+        pytest.param([(RECOVERED, 90, 130), ("late writes", 130, 160)], "Doubtful", id="cut off"),
     ],
 )
 def test_a_volume_recovered_from_before_its_emptying_has_good_copies_again(switches, standing):
@@ -287,6 +288,20 @@ def test_a_volume_recovered_from_before_its_emptying_has_good_copies_again(switc
     found = timeline.standings("default", entries, site.snapshot, 200)
     assert list(found) == ["Doubtful", standing]
     assert any(loss.noticed for loss in losses.pending(site.claim())) == (standing == "Doubtful")
+
+
+def test_a_recovery_from_a_copy_that_a_wrong_clock_has_dated_leaves_the_doubt():
+    site = Site()
+    now = int(site.now)
+    site.commit(*emptied.report(site.claim(), now + 100, now + 110))
+    copy = KnownCopy(kind="snapshot", name="s", node=NODE, epoch=1, time=now + 9000)
+    gap = recovery.gap(site.claim(), copy, site.snapshot, now + 130)
+    assert losses.BEGINNING < gap.since < now + 100
+    loss = losses.Loss(gap.cause, gap.since, gap.until, NODE, "replaced")
+    site.commit(*losses.report(site.claim(), loss))
+    later = KnownCopy(kind="replica", name="", node="", epoch=0, time=now + 150)
+    assert list(timeline.standings("default", [later], site.snapshot, now + 200)) == ["Doubtful"]
+    assert any(loss.noticed for loss in losses.pending(site.claim()))
 
 
 def test_the_last_full_copy_of_an_emptied_replica_is_a_point_with_the_version_of_its_time():
