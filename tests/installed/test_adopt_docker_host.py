@@ -208,7 +208,8 @@ def test_the_stacks_go_back_and_can_be_adopted_again(pi):
     assert pi.run("docker exec wiki-app-1 cat /db/f /data/f") == "row\nnew\npage\nnew\n"
     until(lambda: not pi.get("pods,pvc -n rss")["items"], "edgek to let go of the data", PATIENCE_S)
     second = pi.attempt(f"cd {STACKS}/rss/feeds; edgek compose up -d")
-    assert "sudo edgek adopt rss" in second.stderr
+    assert "nothing was changed: Docker has the volume rss_db" in second.stderr, second.stderr
+    assert " edgek adopt --yes rss && " in second.stderr, second.stderr
 
     said = pi.run(f"{SUDO} edgek adopt --yes wiki", timeout_s=400)
     assert "copying the image" not in said
