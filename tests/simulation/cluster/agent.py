@@ -441,7 +441,7 @@ class Agent:
             self._check_collected(result.writes)
         if result is not None and result.writes and self.disk.is_slow:
             self._committing[loop] += 1
-            self.disk.later(lambda: self._carry_out_late(loop, key, result))
+            self.disk.later(lambda: self._carry_out_late(loop, key, result, now))
             return
         if result is not None:
             self._carry_out(loop, key, result)
@@ -449,17 +449,17 @@ class Agent:
         if loop._bugs:
             raise Broken(f"bug: {self.name} {loop.statistics().poison}")
 
-    def _carry_out_late(self, loop: Loop, key: ObjectKey, result) -> None:
+    def _carry_out_late(self, loop: Loop, key: ObjectKey, result, decided_at: float) -> None:
         self._committing -= Counter((loop,))
-        self._carry_out(loop, key, result)
+        self._carry_out(loop, key, result, self.now - decided_at)
         loop.finish(key, self.now)
         self.wake()
 
-    def _carry_out(self, loop: Loop, key: ObjectKey, result) -> None:
+    def _carry_out(self, loop: Loop, key: ObjectKey, result, waited_s: float = 0.0) -> None:
         wrote = 0
         if result.writes:
             try:
-                written = self.commit(*result.writes, who=loop.controller.name)
+                written = self.commit(*result.writes, who=loop.controller.name, waited_s=waited_s)
             except EdgekError as error:
                 loop.failed(key, error, self.now)
                 return
@@ -467,11 +467,11 @@ class Agent:
             self.pump()
         loop.succeeded(key, result, self.now, wrote=wrote)
 
-    def commit(self, *writes: Write, who: str) -> list[Written]:
-        """Raises what the store raises."""
+    def commit(self, *writes: Write, who: str, waited_s: float = 0.0) -> list[Written]:
+        """The writes have waited `waited_s` for the disk. Raises what the store raises."""
         written = self.store.commit_now(writes)
         if any(w.changed for w in written):
-            self.world.availability.committed(self, writes, who)
+            self.world.availability.committed(self, writes, who, waited_s)
             for write in writes:
                 self.world.note(f"{self.name} {who}: {describe(write)}")
                 self.world.ledger.committed(self, write)

@@ -4,7 +4,7 @@
                  workload with fewer ready pods than its strategy allows
 
 The pods are counted on the machines, and not in any store. So a controller that believes an old
-status is caught.
+status is caught. It is not blamed for a probe or a crash that it could not know when it decided.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ EXEMPT = {
     "groups": "an update stops a project for its restore point",
 }
 NOTICE_S = 5.0  # Nobody can know sooner that a host has died.
-REPORT_S = 1.0  # Nor that a pod has become ready.
+REPORT_S = 1.0  # Nor that a pod has become ready or unready.
 
 
 @frozen
@@ -70,43 +70,46 @@ class Availability:
         ready = (box for box in machine.containers.values() if box.ready)
         self._losses += [Loss(box, machine.name, now) for box in ready]
 
-    def committed(self, agent: Agent, writes: tuple[Write, ...], who: str) -> None:
+    def committed(self, agent: Agent, writes: tuple[Write, ...], who: str, waited_s: float) -> None:
         """The agent's cache must not show the writes yet."""
         found = (agent.snapshot.find(w.key) for w in writes if isinstance(w, Delete))
         pods = [p for p in found if isinstance(p, Pod) and p.metadata.uid not in self.deleted_at]
         self.deleted_at |= {pod.metadata.uid: agent.now for pod in pods}
         self._deleters |= {pod.metadata.uid: agent.machine for pod in pods}
+        known_until = agent.now - waited_s - REPORT_S
         for pod in () if who in EXEMPT else pods:
-            if self._serves(pod, agent):
-                self._judge(pod, agent, who)
+            if self._serves(pod, agent, known_until):
+                self._judge(pod, agent, who, known_until)
 
-    def _serves(self, pod: Pod, agent: Agent) -> bool:
+    def _serves(self, pod: Pod, agent: Agent, known_until: float) -> bool:
         machine = self.world.machines.get(pod.spec.node_name)
         box = machine.containers.get(pod.metadata.uid) if machine else None
         if box is None or box.is_job() or box.identity:
             return False
-        return box.ready and self._is_connected(machine, agent) and agent.now > box.since + REPORT_S
+        return box.ready and self._is_connected(machine, agent) and box.since < known_until
 
     def _is_connected(self, machine: Machine, agent: Agent) -> bool:
         net = self.world.net
         return net.reaches(machine.place, agent.place) and net.reaches(agent.place, machine.place)
 
-    def _judge(self, pod: Pod, agent: Agent, who: str) -> None:
+    def _judge(self, pod: Pod, agent: Agent, who: str, known_until: float) -> None:
         least = self._minimum(pod, agent)
         if not least:
             return
         self.judged += 1
-        left = [box.key.name for box in self._ready(agent) if _app(box.pod) == _app(pod)]
+        ready = self._ready(agent, known_until)
+        left = [box.key.name for box in ready if _app(box.pod) == _app(pod)]
         if len(left) < least:
             raise Broken(
                 f"available: {agent.name} {who} deletes {pod.key.name} on {pod.spec.node_name}, "
                 f"which leaves {left} of at least {least}"
             )
 
-    def _ready(self, agent: Agent) -> list[Container]:
+    def _ready(self, agent: Agent, known_until: float) -> list[Container]:
         """Return the pods that serve and stay, and those whose end the agent cannot know yet."""
         machines = self.world.machines.values()
-        boxes = [box for machine in machines for box in machine.containers.values() if box.ready]
+        every = (box for machine in machines for box in machine.containers.values())
+        boxes = [box for box in every if box.ready or box.failed_at >= known_until]
         boxes += [loss.box for loss in self._losses if self._is_unnoticed(loss, agent)]
         return list({box.uid: box for box in boxes if self._stays(box, agent)}.values())
 

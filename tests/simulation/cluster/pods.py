@@ -64,6 +64,7 @@ class Container:
     mounts: tuple[Mount, ...] = ()
     ready: bool = False
     since: float = 0.0  # when it became ready
+    failed_at: float = -math.inf  # when it last stopped being ready by itself
     identity: str = ""  # whose lease it runs under
     until: float = math.inf  # when its machine's fencer kills it
 

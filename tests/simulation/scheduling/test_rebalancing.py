@@ -44,10 +44,10 @@ class Trial:
         self.changed = 0.0  # when a host last came or went
         commit = Agent.commit
 
-        def checked(agent, *writes, who):
+        def checked(agent, *writes, **how):
             for write in writes:
                 self.check(agent, write)
-            return commit(agent, *writes, who=who)
+            return commit(agent, *writes, **how)
 
         monkeypatch.setattr(Agent, "commit", checked)
         for name, count in APPS.items():

@@ -124,14 +124,22 @@ class Programs(Pods):
         if now >= ends:
             self._exited(run, "Error")
             wait_s = min(BACKOFF_S * 2 ** (run.crashes - 1), BACKOFF_MAX_S) if run.crashes else 0.5
-            run.crashes, run.down_until, run.box.ready = run.crashes + 1, now + wait_s, False
+            run.crashes, run.down_until = run.crashes + 1, now + wait_s
+            self._set_ready(run.box, ready=False)
             return run.down_until
         ahead = [run.began + each for each in program.probes if run.began + each > now]
-        run.box.ready = (len(program.probes) - len(ahead)) % 2 == 1
+        self._set_ready(run.box, ready=(len(program.probes) - len(ahead)) % 2 == 1)
         if run.box.ready and not run.has_served:  # A client writes at once, not only by chance.
             run.has_served = True
             self.agent.world.data.write(self.agent.machine, run.box)
         return min([ends, *ahead[:1]])
+
+    def _set_ready(self, box: Container, *, ready: bool) -> None:
+        if ready and not box.ready:
+            box.since = self.agent.now
+        elif box.ready and not ready:
+            box.failed_at = self.agent.now
+        box.ready = ready
 
     def _program_of(self, pod: Pod) -> Program:
         world, image = self.agent.world, image_of(pod)
