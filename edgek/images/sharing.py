@@ -102,9 +102,10 @@ class Sharing:
         named = self.snapshot.indexed(Image, "reference", reference)
         if not named:
             return None
-        if own := [n for n in self.catalog.unpublished() if n in map(stored_name, named)]:
-            async with self._imported.importing:
-                own = [name for name in own if name in self.catalog.unpublished()]
+        names = {image.spec.name for image in named}
+        if any(architectures.parse(n)[0] in names for n in self.catalog.unpublished()):
+            async with self._imported.importing:  # Its architectures are published one by one.
+                own = [n for n in self.catalog.unpublished() if n in map(stored_name, named)]
                 await self.catalog.publish(own)
         image = chosen(self.snapshot.indexed(Image, "reference", reference), architectures.OWN)
         if image is None:

@@ -17,6 +17,7 @@ from edgek.errors import RuntimeFailed
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.model import Image
 from edgek.images.access import FILE, ImageAccess
+from edgek.images.architectures import stored_name
 from edgek.status.behaviours import registry as behaviours
 from tests.shell.images.sharing_hosts import APP, MEMBER, PULLED, rest, world
 from tests.support.pods.podman_rig import pod_document
@@ -131,6 +132,26 @@ async def test_an_image_for_another_architecture_is_neither_scheduled_nor_starte
     id = await a.load()
     assert place(pod, world.cache.snapshot).node
     assert await a.gets("app:1") == id
+
+
+async def test_a_pod_waits_until_all_architectures_of_an_import_are_published(
+    world, autojump_clock
+):
+    (a,) = await world.add("a")
+    foreign, got = stored_name(APP, "riscv64"), []
+    a.runtime.local[foreign] = Image("foreign", architecture="riscv64")
+    a.runtime.local[APP] = Image("own")
+
+    async def start_pod():
+        got.append(await a.gets("app:1"))
+
+    async with trio.open_nursery() as nursery, a.images.imported.importing:
+        await a.images.imported.change(add=[foreign, APP])
+        await a.sharing.catalog.publish([foreign])
+        nursery.start_soon(start_pod)
+        await rest()
+        await a.sharing.catalog.publish([APP])
+    assert got == ["own"]
 
 
 async def test_a_peer_is_asked_before_the_registry_unless_the_policy_is_always(
