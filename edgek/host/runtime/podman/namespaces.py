@@ -20,7 +20,7 @@ from edgek.util.classes import frozen
 
 MOUNT_TIMEOUT_S = 60.0  # It takes 5 ms, unless the host is swapping.
 MESSAGE_BYTES_MAX = 500
-_SHM_OPTIONS = "size=65536k,mode=1777,nosuid,nodev,noexec"  # the same as in a pod of Podman's
+_SHM_OPTIONS = "size=65536k,mode=1777,nosuid,nodev,noexec"  # the same as under Docker
 
 
 @frozen
