@@ -50,18 +50,19 @@ def vip(box: Machine) -> str:
     return json.loads(box.out(f"{EDGEK} get service hello -o json"))["spec"]["clusterIP"]
 
 
-def start_load(box: Machine, seconds: int) -> None:
+def start_load(box: Machine) -> None:
+    """It goes on until `end_load`, because an emulated machine's speed varies widely."""
     # not `cd … && … &`: the shell that waits for such a list keeps ssh here until the load is over
     box.run(
         f"cd {CHECKOUT}; nohup .venv/bin/python -m tests.support.load http://{vip(box)}/ "
-        f"--rate={RATE} --seconds={seconds} > /tmp/load.json 2> /tmp/load.err < /dev/null &"
+        f"--rate={RATE} --seconds=inf > /tmp/load.json 2> /tmp/load.err < /dev/null & "
+        "echo $! > /tmp/load.pid"
     )
 
 
-def load_result(box: Machine) -> dict:
-    """Of a load that is still going on: else what it should have met is not over before it was."""
-    box.run("pgrep -f '[t]ests.support.load'")
-    box.run("while pgrep -f '[t]ests.support.load' >/dev/null; do sleep 1; done", timeout_s=480)
+def end_load(box: Machine) -> dict:
+    """Return its result, after some more traffic for the new agent."""
+    box.run("sleep 30 && kill $(cat /tmp/load.pid) && tail -f /dev/null --pid $(cat /tmp/load.pid)")
     return json.loads(box.out("cat /tmp/load.json; cat /tmp/load.err >&2"))
 
 
@@ -298,11 +299,11 @@ until curl -sSf -m5 http://10.0.2.15/ >/tmp/said 2>/dev/null; do sleep 0.5; done
 
 def test_killed_agent_under_traffic(machine: Machine) -> None:
     before = container_ids(machine)
-    start_load(machine, seconds=60)
+    start_load(machine)
     old = machine.out("systemctl show -P MainPID edgek").strip()
     machine.run(f"kill -9 {old}")
     say(f"kill -9 of the agent: it answers again after {wait_agent(machine, old):.1f} s")
-    result = load_result(machine)
+    result = end_load(machine)
     say(f"load through kill -9: {result}")
     assert result["failed"] == 0, json.dumps(result)
     assert container_ids(machine) == before
@@ -310,11 +311,11 @@ def test_killed_agent_under_traffic(machine: Machine) -> None:
 
 def test_restarted_agent_under_traffic(machine: Machine) -> None:
     before = container_ids(machine)
-    start_load(machine, seconds=60)
+    start_load(machine)
     old = machine.out("systemctl show -P MainPID edgek").strip()
     machine.run("systemctl restart edgek", timeout_s=180)
     say(f"systemctl restart: it answers again after {wait_agent(machine, old):.1f} s")
-    result = load_result(machine)
+    result = end_load(machine)
     say(f"load through systemctl restart: {result}")
     assert result["failed"] == 0, json.dumps(result)
     assert container_ids(machine) == before
@@ -379,12 +380,12 @@ def test_upgrade_under_traffic(machine: Machine) -> None:
     before = container_ids(machine)
     was = machine.out(f"{EDGEK} version --client").split()[1]
     machine.run(f"cd {CHECKOUT} && sed -i 's/{was}/{was}.dev1/' edgek/__init__.py")
-    start_load(machine, seconds=420)
+    start_load(machine)
     began = time.monotonic()
     machine.run(f"cd {CHECKOUT} && scripts/quickstart", timeout_s=900)
     say(f"upgrade {time.monotonic() - began:.0f} s")
     assert f"agent {was}.dev1 " in machine.out(f"{EDGEK} version")
-    result = load_result(machine)
+    result = end_load(machine)
     say(f"load through the upgrade: {result}")
     assert result["failed"] == 0, json.dumps(result)
     assert container_ids(machine) == before
