@@ -325,12 +325,12 @@ def test_one_file_does_what_the_installation_does(machine: Machine) -> None:
     """scripts/build's file as the CLI, and as the agent in place of the installed one,
     over the same pods."""
     file = one_file("amd64").read_bytes()
-    machine.run("cat > /opt/edgek/one && chmod 755 /opt/edgek/one", stdin=file)
+    machine.run("cat > /opt/one && chmod 755 /opt/one", stdin=file)
     before = container_ids(machine)
-    machine.run("/opt/edgek/one --version", timeout_s=300)  # unpacks itself, for each user once
+    machine.run("/opt/one --version", timeout_s=300)  # unpacks itself, for each user once
     as_agent = "runuser -u edgek -- env HOME=/var/lib/edgek"
-    machine.run(f"{as_agent} /opt/edgek/one --version", timeout_s=600)
-    plain, one = (seconds(machine, f"{what} get pods") for what in (EDGEK, "/opt/edgek/one"))
+    machine.run(f"{as_agent} /opt/one --version", timeout_s=600)
+    plain, one = (seconds(machine, f"{what} get pods") for what in (EDGEK, "/opt/one"))
     say(f"get pods: installed {plain:.2f} s, one file {one:.2f} s")
     try:
         machine.run(
@@ -338,7 +338,7 @@ def test_one_file_does_what_the_installation_does(machine: Machine) -> None:
 cat > /run/systemd/system/edgek.service.d/one.conf <<'U'
 [Service]
 ExecStart=
-ExecStart=/opt/edgek/one agent
+ExecStart=/opt/one agent
 U
 systemctl daemon-reload && systemctl restart edgek""",
             timeout_s=300,
