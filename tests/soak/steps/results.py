@@ -23,17 +23,19 @@ def sweep(owner: Owner) -> None:
     image = f"{owner.laptop.address}/ledger:{owner.tag}"
     node = owner.terminal.node
     source = f"{owner.hosts.project_dir(node)}-inputs"
-    script = owner.hosts.path(node, f"{source}/fit.sh")
-    script.parent.mkdir(exist_ok=True)
     check = f'[ "$JOB_COMPLETION_INDEX" != {BAD} ] || exit 3'
-    script.write_text(SCRIPT.format(check=check, version="first"))
-    options = f"--inputs {source}=/in --each - --requests cpu=10m --results /out=results"
+    # Both scripts are on the disk before the first command, from which on the power may be cut.
+    for version, line in (("first", check), ("corrected", "")):
+        script = owner.hosts.path(node, f"{source}/{version}/fit.sh")
+        script.parent.mkdir(parents=True, exist_ok=True)
+        script.write_text(SCRIPT.format(check=line, version=version))
+    owner.hosts.sync(node)
+    options = f"--inputs {source}/first=/in --each - --requests cpu=10m --results /out=results"
     lines = "".join(f"{shlex.quote(word)}\r\n" for word in WORDS)
     created = owner.edgek(f"create job fit --image {image} {options} -- sh /in/fit.sh", lines)
     _expect(owner, created.ok or "already exists" in created.err, "refused", created.err)
     owner.must("wait --for=condition=failed job/fit --timeout 4m")
-    script.write_text(SCRIPT.format(check="", version="corrected"))
-    retried = owner.edgek(f"retry job/fit --inputs {source}=/in")
+    retried = owner.edgek(f"retry job/fit --inputs {source}/corrected=/in")
     _expect(owner, retried.ok or "still works" in retried.err, "refused", retried.err)
     owner.must("wait --for=condition=complete job/fit-retry-1 --timeout 4m")
     owner.wait_out_accident()
@@ -58,7 +60,7 @@ def sweep(owner: Owner) -> None:
         is_whole = texts == written and listed(place)["table"] == size
         _expect(owner, is_whole, "results-torn", f"{place} has {texts} and {listed(place)}")
     owner.must("delete job/fit job/fit-retry-1 pvc/results --ignore-not-found")
-    shutil.rmtree(script.parent)
+    shutil.rmtree(owner.hosts.path(node, source))
 
 
 def _expect(owner: Owner, holds: bool, kind: str, detail: str) -> None:
