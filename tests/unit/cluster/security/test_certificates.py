@@ -146,6 +146,9 @@ class Known:
     def is_deleted(self, name):
         return name in self.deleted
 
+    def must_wait(self, node_id):
+        return False
+
 
 SAID = Certified(CLUSTER, "0123456789abcdef", "n1", "KEY", NOW - 10, NOW + 10)
 PIN = Pin("n1", SAID.node_id, "KEY")
