@@ -1,7 +1,8 @@
 """Applies a `RoutePlan`: the routes to other hosts' pods and the VXLAN device `edgek-vx`.
 
 Each call changes only what differs. A route is replaced in one step, so no packet is lost when a
-peer moves to the tunnel. Another program's route for a peer's block is reported and left alone.
+peer moves to the tunnel. Its entries there go only after its route has left. Another program's
+route for a peer's block is reported and left alone.
 
 The tunnel's MTU is the smallest MTU towards its peers minus 50 bytes, and at least 1280 with IPv6.
 Pods created while there is a tunnel or WireGuard link get the smaller MTU; older pods learn it by
@@ -11,7 +12,7 @@ path MTU discovery. If only IPv6 uses the tunnel, only the pod's IPv6 route has 
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from edgek.api.machinery import dualstack
@@ -97,8 +98,7 @@ class PeerLinks:
         carry to peers' pods. Returns what could not be, as messages; raises NetworkUnavailable."""
         problems: list[str] = []
         tunnel = self._device(plan, problems)
-        if tunnel:
-            self._entries(tunnel, set(plan.entries))
+        sweep_entries = self._add_entries(tunnel, set(plan.entries)) if tunnel else None
         wg_link, refusal = self._apply_wireguard(plan)
         devices = {How.TUNNEL: tunnel, How.ENCRYPTED: wg_link}
         wanted = plan.routes
@@ -109,6 +109,8 @@ class PeerLinks:
             standing = [r for r in routes if r.how is not How.TUNNEL or tunnel]
             own = source if family == socket.AF_INET else dualstack.ipv6_of(self._prefix, source)
             problems += self._routes(family, standing, devices, own)
+        if sweep_entries is not None:
+            sweep_entries()
         if tunnel is None and plan.device is None:
             self._links.remove_device(TUNNEL_DEVICE)
         if refusal is not None:
@@ -198,8 +200,8 @@ class PeerLinks:
         links.only_addresses(TUNNEL_DEVICE, index, *filter(None, ours))
         return index
 
-    def _entries(self, index: int, wanted: set[ForwardingEntry]) -> None:
-        """First what is missing, then what is too much."""
+    def _add_entries(self, index: int, wanted: set[ForwardingEntry]) -> Callable[[], None]:
+        """Adds what is missing. Returns a function that removes what is too much."""
         links = self._links
         frames = {
             (m.get_attr("NDA_LLADDR"), m.get_attr("NDA_DST"))
@@ -224,10 +226,14 @@ class PeerLinks:
         for inner, mac in hops - known:
             how = {"dst": inner, "lladdr": mac, "ifindex": index, "state": NUD_PERMANENT}
             links.do("neighbour", inner, "neigh", "replace", **how)
-        for mac, outer in frames - {(e.mac, e.outer) for e in wanted}:
-            self._frame("del", index, mac, outer)
-        for inner, mac in known - hops:
-            links.do("forget", inner, "neigh", "del", dst=inner, lladdr=mac, ifindex=index)
+
+        def sweep() -> None:
+            for mac, outer in frames - {(e.mac, e.outer) for e in wanted}:
+                self._frame("del", index, mac, outer)
+            for inner, mac in known - hops:
+                links.do("forget", inner, "neigh", "del", dst=inner, lladdr=mac, ifindex=index)
+
+        return sweep
 
     def _frame(self, verb: str, index: int, mac: str, outer: str) -> None:
         self._links.do("tunnel to", outer, "fdb", verb, ifindex=index, lladdr=mac, dst=outer)

@@ -15,10 +15,10 @@ from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
-from edgek.network.route_plan import mac
+from edgek.network.route_plan import EncryptionNeed, Neighbour, Offer, mac, plan
 from tests.support.network import wirecontract
 from tests.support.network.nethosts import introduce, lan, meet, member, restart, routed, upgrade
-from tests.support.network.netns import Echo, Namespace, ask, skip_unless_possible
+from tests.support.network.netns import Echo, Namespace, ask, sh, skip_unless_possible
 from tests.support.network.wirecontract import CONTRACT, MINE, PORT, A, B, link_of
 from tests.support.network.wirefake import FakeWire
 
@@ -354,6 +354,36 @@ def test_no_clear_packet_is_sent_to_or_taken_from_a_public_peer(tmp_path, mode, 
                     with pod.socket(socket.SOCK_DGRAM) as out:
                         out.sendto(words, (a_ip, 9000))
                 assert ear.recv(100) == b"from n3"
+
+
+def test_the_tunnel_leads_to_a_peer_until_its_route_is_encrypted(links, monkeypatch):
+    peers, do, ways = PeerLinks(links, link_of(links, FakeWire())), links.do, []
+
+    def apply(need: EncryptionNeed) -> None:
+        peer = Neighbour("n2", A.block, A.address, True, Offer(A.key, A.port), need=need)
+        own = {"own_block": "10.42.1.0/24", "own_address": "192.0.2.1", "own_key": MINE.public}
+        wanted = plan([peer], interfaces=(), pod_cidr="10.42.0.0/16", **own)
+        assert peers.apply(wanted, source="10.42.1.0") == ()
+
+    def way() -> tuple[bool, bool, bool]:
+        """Whether the route uses the tunnel, and whether each of the two entries stands."""
+        return (
+            "edgek-vx" in sh(f"ip route show {A.block}"),
+            mac(A.block) in sh("ip neigh show dev edgek-vx"),
+            mac(A.block) in sh("bridge fdb show dev edgek-vx"),
+        )
+
+    def do_and_look(*args, **more) -> None:
+        do(*args, **more)
+        ways.append(way())
+
+    apply(EncryptionNeed.AFTER_HANDSHAKE)
+    assert way() == (True, True, True)
+    monkeypatch.setattr(links, "do", do_and_look)
+    apply(EncryptionNeed.SWITCHING)
+    assert [each for each in ways if each[0] and not all(each)] == []
+    assert ways[-1] == (False, False, False)
+    assert f"dev {WG_DEVICE}" in sh(f"ip route show {A.block}")
 
 
 def test_an_upgraded_pair_keeps_its_tunnel_through_restarts_without_a_handshake(far, tmp_path):
