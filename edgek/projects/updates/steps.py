@@ -117,14 +117,16 @@ def next_step(pod: Pod, snapshot: Snapshot) -> VolumeStep | None:
         if not volume.is_shared() and volume.node() == pod.spec.node_name
         if rules or UPDATES_PREFIX + uid in volume.metadata.annotations
     ]
+    update = update_of(top) or Update(number=0, state=OFF, since=0)
     unmarked = [item for item in items if not item.marks.revision]
     if unmarked:
+        if rules and _is_left_over(pod, top, update, snapshot):
+            return VolumeStep(Do.WAIT, why="its revision has been rolled back with its data")
         if rules:
             return _revision_step(pod, top, unmarked, revision)
         items = [item for item in items if item not in unmarked]
     if not items or not podstate.is_active(pod):
         return None
-    update = update_of(top) or Update(number=0, state=OFF, since=0)
     exposed = is_exposed(pod, snapshot)
     if step := _restore_step(revision, top, update, items, exposed):
         return step
@@ -186,7 +188,7 @@ def _restore_step(
     if owed and not why:
         return VolumeStep(Do.RESTORE, top, [*owed.values()], "its data is being restored")
     foreign = next((item for item in items if item.marks.revision != revision), None)
-    if foreign is None or not (is_undone or _is_undone_by_hand(top, update, foreign)):
+    if foreign is None or not _rejects_data_of(foreign.marks.revision, top, update):
         return None
     why = why or why_not_restorable(foreign.claim, foreign.volume, None)
     why = f"its data is another revision's, and {why}"
@@ -232,12 +234,25 @@ def _snapshot_step(
     return VolumeStep(Do.WAIT, why="it has been stopped for an update") if asked else None
 
 
-def _is_undone_by_hand(top: Top, update: Update, item: Item) -> bool:
-    """Return whether this update is a manual undo to other data than the claim has. Its pods need
-    not have the revision of that data: a restart for changed values makes a new one."""
-    revision, number, _ = update_marks.asked_by_hand(top)
+def _rejects_data_of(revision: str, top: Top, update: Update) -> bool:
+    """Return whether this update is a rollback with data, or a manual undo to other data than this
+    revision's. The pods of an undo need not have the revision of its data: a restart for changed
+    values makes a new one."""
+    if update.state == ROLLED_BACK and update.data:
+        return True
+    asked, number, _ = update_marks.asked_by_hand(top)
     is_current = update.number <= number + 1 and update.state != OFF
-    return is_current and revision not in ("", item.marks.revision)
+    return is_current and asked not in ("", revision)
+
+
+def _is_left_over(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
+    """Return whether this is a new pod of a revision that is being rolled back with its data.
+
+    A recovery replaces the pods, and their controller may not have gone back yet. Such a pod must
+    not take the recovered data, or the revision that is to run would refuse it."""
+    if pod.status.phase != podstate.PENDING or not _rejects_data_of(revision_of(pod), top, update):
+        return False
+    return not _is_to_run(pod, top, snapshot)
 
 
 def _is_wanted(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
@@ -245,9 +260,12 @@ def _is_wanted(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
 
     A pod can arrive before the record that says what to do with its data."""
     is_recorded = update.revision == template_hash(wanted(top))
-    return is_recorded and any(
-        p.key == pod.key for p in probation.pods_of(as_run(top), snapshot).new
-    )
+    return is_recorded and _is_to_run(pod, top, snapshot)
+
+
+def _is_to_run(pod: Pod, top: Top, snapshot: Snapshot) -> bool:
+    """Return whether the pod has the template that the workload's controller acts on."""
+    return any(p.key == pod.key for p in probation.pods_of(as_run(top), snapshot).new)
 
 
 def _planned_snapshot(item: Item, top: Top, update: Update) -> Taken:

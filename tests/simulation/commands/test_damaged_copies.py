@@ -1,6 +1,7 @@
 """No command uses a damaged copy unless a person agrees, or a flag names its damage."""
 
 import re
+from contextlib import contextmanager, nullcontext
 
 import pytest
 
@@ -46,7 +47,20 @@ def test_a_damaged_snapshot_replaces_no_live_file(site):
     site.refuses(f"{command} {flag}", NAMED)
 
 
-def test_the_printed_command_ends_a_rollback_that_waits_for_a_damaged_snapshot(site):
+@contextmanager
+def deployments_wait(world):
+    """No host acts on a Deployment in the block, as if that controller were busy."""
+    every = {agent: agent.loops for agent in world.agents}
+    for agent, loops in every.items():
+        agent.loops = [loop for loop in loops if loop.controller.name != "deployment"]
+    yield
+    for agent, loops in every.items():
+        agent.loops = loops
+        agent.wake()
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["at once", "late controller"])
+def test_the_printed_command_ends_a_rollback_that_waits_for_a_damaged_snapshot(site, is_late):
     world, own = site.world, Project(site.world, "default")
 
     def deploy(image):
@@ -72,7 +86,10 @@ def test_the_printed_command_ends_a_rollback_that_waits_for_a_damaged_snapshot(s
     site.attempt("edgek rollout undo deploy/notes --with-data --yes")
     site.wait(advised)
 
-    site.run(advised()[1], answer=lambda: "y")
+    with deployments_wait(world) if is_late else nullcontext():
+        site.run(advised()[1], answer=lambda: "y")
+        world.net.run(10.0)
+        assert not runs("sound:2"), "the undone version runs on the recovered data"
 
     site.wait(lambda: runs("sound:1"))
     assert own.volume("notes").key != volume
