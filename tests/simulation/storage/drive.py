@@ -88,6 +88,7 @@ class Drive:
         entropy = Random(world.rng.random()).randbytes
         self._patched = Patched((
             (time, "time", self.wall), (timeslice, "perf_counter", float),
+            (time, "thread_time", float), (timeslice, "thread_time", float),
             (os, "urandom", entropy), (random, "_urandom", entropy),
             (trio.to_thread, "run_sync", self._in_thread),
             (trio._path, "run_sync", self._in_thread),
