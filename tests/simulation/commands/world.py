@@ -12,6 +12,7 @@ from attrs import evolve
 
 from edgek.api.grant import Grant
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.client import kinds
 from edgek.host.mounts.folders import Folder
 from tests.simulation.cluster.admin import Admin
 from tests.simulation.cluster.agent import Agent, Machine
@@ -88,6 +89,7 @@ class CommandWorld(WithBackups):
     is_offline, behaves_as = False, ""
 
     def __init__(self) -> None:
+        kinds.served.cache_clear()  # Or the requests would depend on earlier tests.
         self.runs, self.pulled = {}, set()
         super().__init__(0, 3, stateful=True)
         self.net.weather = self.fair
