@@ -7,7 +7,17 @@ import signal
 from itertools import count
 from pathlib import Path
 
+from tests.support.polling import until
+
 QUEUE = Path("/proc/sys/fs/inotify/max_queued_events")
+
+
+def _is_stopped(pid):
+    threads = Path(f"/proc/{pid}/task").iterdir()
+    try:
+        return all("State:\tT" in (thread / "status").read_text() for thread in threads)
+    except FileNotFoundError, ProcessLookupError:  # A thread has just ended.
+        return False
 
 
 class ChangingTree:
@@ -37,6 +47,8 @@ class ChangingTree:
         files = self.create(), self.create()
         os.kill(watcher, signal.SIGSTOP)
         try:
+            # Until the signal is handled, another thread of the process can empty the queue.
+            until(lambda: _is_stopped(watcher), "the watcher has stopped")
             for number in range(int(QUEUE.read_text()) + 1000):
                 os.utime(files[number % 2])
             self.change(5)
