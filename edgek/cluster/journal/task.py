@@ -1,7 +1,8 @@
 """This host's journal: it takes each recorded Event, writes the file, and answers questions.
 
 Only what is not written yet is in memory. The first event after a quiet time is written at once,
-so the file says that the agent was running if it then ends without a clean stop.
+so the file says that the agent was running if it then ends without a clean stop. So is an event
+whose stamp has leapt, so that the events after a power cut are ordered after its copy.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ class Journal:
         self._copier = link.Copier(membership, snapshot, dial, self._running_ms)
         self._unwritten: list[bytes] = []
         self._due = trio.Event()
+        self._leapt = trio.Event()  # It ends the pause between two writes.
+        self._last_mark = Mark()
         self._compacted_ms = 0
         self._namespace_has_gone = False
         self._has_written = False
@@ -113,6 +116,8 @@ class Journal:
             latest_ms=self._clock.latest_ms(now),
         )
         self._keep(entry)
+        if self._clock.has_leapt(self._last_mark, now):
+            self._leapt.set()
         self._copier.add(entry)
 
     def observe(self, obj: Object, prev: Object | None) -> None:
@@ -155,8 +160,9 @@ class Journal:
             await self._write(is_clean=False)
             now = trio.current_time()
             if not self._is_failing:
-                paid_until = max(paid_until, now) + BUSY_WRITE_EVERY_S
-            await trio.sleep(max(WRITE_EVERY_S, paid_until - now - BURST_S))
+                paid_until = min(max(paid_until, now), now + BURST_S) + BUSY_WRITE_EVERY_S
+            with trio.move_on_after(max(WRITE_EVERY_S, paid_until - now - BURST_S)):
+                await self._leapt.wait()
 
     def _open(self, boot_id: str) -> None:
         try:
@@ -203,6 +209,7 @@ class Journal:
         """If the disk refuses, the events stay in memory, within the bounds, for the next try."""
         count, lines = len(self._unwritten), b"".join(self._unwritten)
         mark, has_gone = self._mark(is_clean=is_clean), self._namespace_has_gone
+        self._last_mark, self._leapt = mark, trio.Event()
         is_old = mark.running_ms - mark.compacted_ms > COMPACT_EVERY_MS
         try:
             if has_gone or is_old or (self._file.size or 0) + len(lines) > FILE_BYTES_MAX:

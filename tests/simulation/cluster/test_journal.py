@@ -37,10 +37,9 @@ def test_every_event_is_told_once_and_in_order_while_one_host_at_a_time_fails(ru
                     await trio.sleep(151)  # The others write their copies.
                 case "clock":
                     host.skew_s = rng.choice([0, -5 * HOUR, -400 * DAY, 30 * DAY])
-                    if host.skew_s >= 0:  # A power cut could make it forget a jump forwards.
+                    if host.skew_s >= 0:
                         told.append((host.name, str(step)))
                         host.record(str(step), reason="ClockJumped")
-                        await trio.sleep(151)
                 case "wait":
                     await trio.sleep(rng.choice([1, 100, HOUR]))
                 case "ask":
@@ -286,6 +285,41 @@ def test_a_host_whose_clock_is_behind_orders_its_events_after_the_copies_it_has(
         await trio.sleep(10)
         for host in site:
             assert await host.messages() == ["disk full", "drain", "exit", "silence"]
+
+    run(story, "ab")
+
+
+@pytest.mark.parametrize("jumper", "ab")
+@pytest.mark.parametrize("jump_s", [100, HOUR, 30 * DAY])
+@pytest.mark.parametrize("lead_s", [0, 20, HOUR])
+def test_a_power_cut_just_after_a_clock_has_jumped_keeps_the_order(run, jumper, jump_s, lead_s):
+    async def story(site):
+        a, b = site
+        site.hosts[jumper].skew_s = lead_s
+        for host, message, more_s in ((b, "1", 0), (a, "2", jump_s), (b, "3", 0), (a, "4", 0)):
+            host.record(message)
+            await trio.sleep(1)
+            site.hosts[jumper].skew_s += more_s
+        await a.stop(is_clean=False)
+        a.skew_s = 0
+        await trio.sleep(30)
+        await a.boot()
+        a.record("5")
+        assert [it for it in await a.messages() if it in "245"] == list("245")
+
+    run(story, "ab")
+
+
+def test_a_clock_that_stays_far_ahead_causes_no_more_writes(run):
+    async def story(site):
+        a, b = site
+        b.skew_s = 30 * DAY
+        for number in range(120):
+            for host in (b, a):
+                host.record(str(number))
+                await trio.sleep(2)
+        for host in site:
+            assert all(later - at >= 60 for at, later in pairwise(host.disk.writes))
 
     run(story, "ab")
 
