@@ -133,8 +133,10 @@ def decide(
 
         has_switched = theirs.follows_rule and me not in theirs.kept
         has_handshake = peer.offer is not None and peer.offer.key in handshakes
-        # A peer that reports no finding may still find a public network once it is upgraded.
-        is_agreed = theirs.follows_rule or (is_near and not has_public)
+        # A peer that reports no finding may still find a public network once it is upgraded. Even
+        # one on this segment may, if it reaches this host by a router's address.
+        is_off = theirs.mode == Encryption.OFF.value
+        is_agreed = theirs.follows_rule or (is_off and is_near and not has_public)
         is_private = peer.live and not must_encrypt and is_agreed
         if peer.name in before.kept and not (has_switched or has_handshake or is_private):
             kept.add(peer.name)

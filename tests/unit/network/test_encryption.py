@@ -4,8 +4,9 @@ import pytest
 
 from edgek.agent.configload import load
 from edgek.config import Config
-from edgek.network.encryption import is_public, tunnel_port
+from edgek.network.encryption import EncryptionReport, decide, is_public, tunnel_port
 from edgek.network.firewalls import firewall
+from edgek.network.route_plan import EncryptionNeed, Interface, Neighbour
 
 AUTO = Config(node_name="n1")
 PUBLIC, PRIVATE = "198.51.1.1", "192.168.1.2"
@@ -40,3 +41,34 @@ def test_a_firewall_must_open_the_port_only_to_those_who_use_it(peers, in_use, s
 
 def test_node_ports_around_the_unused_port_do_not_keep_an_upgraded_agent_from_starting():
     assert load({"node_name": "n1", "node_port_max": 60000}, {}).wireguard_port == 51871
+
+
+def decided(me, own_address, before, peer_address, theirs):
+    """Return the next report of a host on a LAN, and the need of its only peer."""
+    name = "n2" if me == "n1" else "n1"
+    report, (peer,) = decide(
+        me,
+        before,
+        [Neighbour(name, "10.42.9.0/24", peer_address, live=True)],
+        {name: theirs},
+        own_address=own_address,
+        interfaces=[Interface(2, f"{own_address}/24")],
+        handshakes=set(),
+    )
+    return report, peer.need
+
+
+def test_an_upgrade_keeps_vxlan_to_a_neighbour_that_is_reached_by_its_routers_address():
+    n1, n2 = EncryptionReport(kept=frozenset({"n2"})), EncryptionReport(kept=frozenset({"n1"}))
+    n1, need = decided("n1", "192.168.1.1", n1, PRIVATE, EncryptionReport(mode=""))
+    assert need is EncryptionNeed.PREFERRED
+    n2, need = decided("n2", PRIVATE, n2, PUBLIC, n1)
+    assert need is EncryptionNeed.AFTER_HANDSHAKE
+    assert decided("n1", "192.168.1.1", n1, PRIVATE, n2)[1] is EncryptionNeed.AFTER_HANDSHAKE
+
+
+@pytest.mark.parametrize("mode", ["auto", "off"])
+def test_a_pair_on_a_lan_may_not_stay_clear_elsewhere_once_both_are_upgraded(mode):
+    theirs = EncryptionReport(mode, kept=frozenset({"n1"} if mode == "auto" else ()))
+    n1, _ = decided("n1", "192.168.1.1", EncryptionReport(kept=frozenset({"n2"})), PRIVATE, theirs)
+    assert decided("n1", "192.168.1.1", n1, PUBLIC, theirs)[1] is EncryptionNeed.REQUIRED
