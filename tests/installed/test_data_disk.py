@@ -11,6 +11,7 @@ import tarfile
 
 import pytest
 
+from edgek.api.kinds.pod import STOPPED
 from edgek.host.install import sample
 from edgek.host.install.grants import ledger
 from tests.installed.harness import environments
@@ -239,7 +240,8 @@ def test_a_grant_of_the_release_is_named_with_its_remedy(host):
 
 def test_nothing_is_written_while_the_disk_is_not_mounted(host):
     host.run("edgek stop -n shelf deploy/app")
-    until(lambda: not host.get("pods -n shelf")["items"], "the stop", PATIENCE_S)
+    (pod,) = host.get("pods -n shelf")["items"]
+    assert pod["status"].get("reason") == STOPPED
     host.run(f"edgek host revoke folder {FOLDER}; umount --lazy /mnt/ssd")
     assert host.attempt(f"edgek volume snapshot {CLAIM} absent").returncode
     assert not host.run("ls -A /mnt/ssd")

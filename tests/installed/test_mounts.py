@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from edgek.api.kinds.pod import STOPPED
 from tests.installed.harness import environments
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
@@ -157,7 +158,8 @@ def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
 
     def stop() -> None:
         host.run("edgek stop -n tank --all")
-        until(lambda: not host.get("pods -n tank")["items"], "the end of its pods", PATIENCE_S)
+        (pod,) = host.get("pods -n tank")["items"]
+        assert pod["status"].get("reason") == STOPPED
 
     def files() -> list[str]:
         until(lambda: running(host, "tank"), "the start", PATIENCE_S)
