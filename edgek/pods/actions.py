@@ -23,10 +23,11 @@ from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import PRIVILEGED
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import unkept_message
+from edgek.api.kinds.pod import FOLDERS_WRITABLE, unkept_message
 from edgek.api.kinds.pod_state import keeps_containers
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
+from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import options, references, vpn_client
 from edgek.api.podspec.devices import classes
@@ -713,7 +714,9 @@ class ActionRunner:
             return
         await self._features_mount(spec, prepared, first=True)
         if any(m.part is not None or m.host_path for m in prepared.mounts.get(c.name, ())):
-            image = await self._deps.runtime.image(c.image_id) if self._folders() else None
+            has_finding = get_condition(self._state.pod.status.conditions, FOLDERS_WRITABLE)
+            needs_user = self._folders() or has_finding  # The reboot may have cured it.
+            image = await self._deps.runtime.image(c.image_id) if needs_user else None
             named = options.user_named(self._state.pod.metadata.annotations, c.name)
             image = image and evolve(image, user=named or image.user)
             user = user_of(self._state.pod, spec, image) if image else None

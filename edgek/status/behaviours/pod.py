@@ -31,6 +31,7 @@ from edgek.api.pod import (
     Pod,
     PodTemplateSpec,
 )
+from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.options import HEALTHCHECK, RESTART
 from edgek.api.remedies.advice import command
 from edgek.api.remedies.steps import Step, sudo_edgek
@@ -97,6 +98,8 @@ STUCK_WAITING = frozenset(
         podstate.IMAGE_UNDONE,
     )
 )
+# Waiting reasons whose cause may be a folder or a device that the container cannot use.
+OWN_FAILURES = ("CrashLoopBackOff", "CreateContainerError", "RunContainerError", POST_START_ERROR)
 
 
 def _dry_run(pod: Pod, snapshot: Snapshot) -> PodSet:
@@ -171,13 +174,13 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
         from edgek.status.explain.results import verdict as of_copy
 
         return of_copy(pod, copy, now)
-    for type_ in (DEVICES_ATTACHED, DEVICES_ACCESSIBLE):
-        if lacks := get_condition(pod.status.conditions, type_):
-            from edgek.controllers.nodes.device_moves import remedy
+    detached = get_condition(pod.status.conditions, DEVICES_ATTACHED)
+    if lacks := detached or _of_present_run(pod, DEVICES_ACCESSIBLE):
+        from edgek.controllers.nodes.device_moves import remedy
 
-            since_s = seconds_since(lacks.last_transition_time, now)
-            step = remedy(pod, lacks, remedies.restart(pod, snapshot), snapshot)
-            return Verdict(UNSETTLED, lacks.message or "", since_s, remedy=step)
+        since_s = seconds_since(lacks.last_transition_time, now)
+        step = remedy(pod, lacks, remedies.restart(pod, snapshot), snapshot)
+        return Verdict(UNSETTLED, lacks.message or "", since_s, remedy=step)
     if pod.status.phase == podstate.FAILED:
         return evolve(_failed(pod, snapshot), since_s=ended_s)
     if taken := get_condition(pod.status.conditions, PORTS_FREE):
@@ -187,7 +190,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
         other = remedies.change("publish another port", pod, snapshot)
         steps = (other, Step(hint)) if told else hint
         return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=reason)
-    closed = get_condition(pod.status.conditions, FOLDERS_WRITABLE)
+    closed = _of_present_run(pod, FOLDERS_WRITABLE)
     if closed is not None and not podstate.is_deleting(pod):
         reason, hint = parsed_texts.split_hint(closed.message or "")
         since_s = seconds_since(closed.last_transition_time, now)
@@ -206,6 +209,25 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
         if verdict.state == UNSETTLED:
             return failovers.of_dependent(pod, verdict, snapshot)
     return verdict
+
+
+def _of_present_run(pod: Pod, type_: str) -> Condition | None:
+    """Return a condition on what containers cannot use, unless all of those are between two runs.
+
+    Their host looks again only as it starts one, so until then it tells of the run before."""
+    found = get_condition(pod.status.conditions, type_)
+    if found is None or not found.facts:
+        return found
+    between = {c.name for c in podstate.container_statuses(pod) if _is_between_runs(c)}
+    return None if between.issuperset(found.facts) else found
+
+
+def _is_between_runs(container: ContainerStatus) -> bool:
+    """Return whether the container is yet to start, and not because of a failure of its own."""
+    if waiting := container.state.waiting:
+        return waiting.reason not in OWN_FAILURES
+    ended = container.state.terminated
+    return ended is not None and ended.reason in NOT_A_CRASH
 
 
 def _failed(pod: Pod, snapshot: Snapshot) -> Verdict:
