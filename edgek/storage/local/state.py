@@ -40,6 +40,8 @@ class VolumeState:
         self.snapshots: dict[str, str] = stored.get("snapshots", {})
         # the copies that were taken for a restore point which this node has not seen yet
         self.attempted: set[str] = set(stored.get("attempted", ()))
+        # name of a volume -> the members that were unreachable while pods used it
+        self.used_without: dict[str, list[str]] = stored.get("used_without", {})
 
     async def save(self) -> None:
         """Write the state durably if it has changed. Raises StoreUnavailable."""
@@ -55,6 +57,8 @@ class VolumeState:
                 parts |= {"snapshots": self.snapshots}
             if self.attempted:
                 parts |= {"attempted": sorted(self.attempted)}
+            if self.used_without:
+                parts |= {"used_without": self.used_without}
             data = files.dump(parts, FORMAT)
             if data != self._saved and (self._saved or any(parts.values())):
                 await trio.to_thread.run_sync(files.write_private, self._path, data)

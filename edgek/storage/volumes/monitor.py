@@ -50,6 +50,7 @@ from edgek.storage.context import KINDS, Context
 from edgek.storage.layout import checks, rounding
 from edgek.storage.layout.checks import Inspection
 from edgek.storage.local.directories import directory_of
+from edgek.storage.volumes.absences import Absences
 from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)
@@ -86,6 +87,7 @@ class Monitor:
         self._context.cache.observe(self._observe)
         async with trio.open_nursery() as self._nursery:
             self._nursery.start_soon(self._watch_mounts)
+            self._nursery.start_soon(Absences(self._context, self._volumes.state).run)
             while True:
                 await self._context.cache.wait_current()
                 self._woken = trio.Event()

@@ -6,6 +6,7 @@ from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cluster.cache import claims
+from edgek.controllers.storage import losses
 from tests.simulation.cluster import manifests
 from tests.simulation.cluster.agent import Agent, Machine
 from tests.simulation.cluster.stateful_trials import SEEN_S, expect, fair, isolate
@@ -68,6 +69,43 @@ def volume_lost_behind_a_partition(seed: int, for_s: float = PASS_S + SEEN_S) ->
 def volume_lost_just_before_a_reunion(seed: int) -> None:
     """The old host has not noticed that yet, so its pod still runs."""
     volume_lost_behind_a_partition(seed, 0.0)
+
+
+def disk_and_pod_lost_behind_a_partition(seed: int) -> None:
+    """At the reunion, neither a file nor a pod shows that the old host has written on."""
+    world, source = _written_on_and_lost(seed)
+    (box,) = source.containers.values()
+    _do(source, f"edgek delete pod/{box.key.name} --wait=false")
+    world.net.run(SEEN_S)
+    expect(not source.containers, "the old host still runs the pod")
+    world.calm()
+
+
+def disk_and_power_lost_behind_a_partition(seed: int) -> None:
+    """Nor does the agent's memory."""
+    world, source = _written_on_and_lost(seed)
+    world.stop(source, power=True)
+    world.net.run(SEEN_S)
+    world.calm()
+
+
+def dead_host_returns_without_its_disk(seed: int) -> None:
+    """It wrote nothing after the promotion, so it reports no loss. An earlier cut is over."""
+    world, source, holder, _ = _replicated(seed)
+    isolate(world, source.agent)
+    world.net.run(SEEN_S)
+    world.heal_links()
+    world.net.run(2 * SEEN_S)
+    world.stop(source, power=True)
+    world.operators.keepers.kill_disk(source)
+    world.net.run(SEEN_S)
+    _do(holder, FORCE)
+    world.net.run(SEEN_S)
+    world.start(source)
+    world.net.run(PASS_S)
+    (claim,) = holder.agent.snapshot.list(PersistentVolumeClaim)
+    expect(len(losses.of(claim)) == 1, f"the claim has these losses: {losses.of(claim)}")
+    world.calm()
 
 
 def claim_deleted_after_its_disk(seed: int) -> None:
@@ -196,6 +234,9 @@ TRIALS = (
     cut_off_with_a_policy,
     volume_lost_behind_a_partition,
     volume_lost_just_before_a_reunion,
+    disk_and_pod_lost_behind_a_partition,
+    disk_and_power_lost_behind_a_partition,
+    dead_host_returns_without_its_disk,
     claim_deleted_after_its_disk,
     move_undone,
     promoted_on_a_minority,
@@ -222,6 +263,18 @@ def _replicated(seed: int, **how: bool) -> tuple[ClusterWorld, Machine, Machine,
     holder = world.machines[replica.status.copy.node]
     (third,) = (machine for machine in world.staying if machine not in (source, holder))
     return world, source, holder, third
+
+
+def _written_on_and_lost(seed: int) -> tuple[ClusterWorld, Machine]:
+    """Return a world and its cut-off host, which wrote after a promotion and then lost its disk."""
+    world, source, holder, _ = _replicated(seed)
+    isolate(world, source.agent)
+    world.net.run(SEEN_S)
+    _do(holder, FORCE)
+    world.net.run(SEEN_S)
+    _write(world, source)
+    world.operators.keepers.kill_disk(source)
+    return world, source
 
 
 def _write(world: ClusterWorld, machine: Machine) -> None:
