@@ -24,7 +24,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.claims.folders import why_unfinished
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.settled import UNSETTLED
-from edgek.controllers.storage.losses import Loss
+from edgek.controllers.storage.losses import BEGINNING, Loss
 from edgek.status.behaviours import registry as behaviours
 from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 COMMAND = re.compile(r"`((?:edgek|sudo) [^`]+)`|(?<!`)\b(edgek volume \w+ [\w/-]+)$")
 PROJECT_REMEDY = re.compile(r"`edgek (?:node failover|project dismiss) [^`]+`")
+ACCEPTED = re.compile(r"accepted the loss of any writes (?:from (\S+) to|until) (\S+)")
 READING = (
     "edgek why",
     "edgek help",
@@ -77,6 +78,13 @@ def _messages(agent: Agent) -> Iterator[str]:
         for claim in filter(None, claims.claims_of(pod, snapshot).values()):
             if (volume := claims.volume_of(claim, snapshot)) and volume.is_folder():
                 yield why_unfinished(volume, snapshot)  # A real pod has this in its status.
+
+
+def accepted(output: str) -> Iterator[Loss]:
+    """Yield the losses that a dismissal has printed. One may be newer than the host had shown."""
+    for since, until in ACCEPTED.findall(output):
+        began = times.to_epoch(times.from_wire(since)) if since else BEGINNING
+        yield Loss("it was dismissed", began, times.to_epoch(times.from_wire(until)))
 
 
 def orphans(agent: Agent) -> list[str]:
@@ -155,18 +163,15 @@ class Keepers:
     def _dismiss(self, agent: Agent, command: str) -> None:
         name = command.split()[2].removeprefix("pvc/")
         claim = agent.snapshot.get(PersistentVolumeClaim, "default", name)
-        spans = re.findall(r"from (\S+) to (\S+)", terminal.run(agent, command).output)
+        output = terminal.run(agent, command).output
         if claim is not None:
-            ends = (map(times.to_epoch, map(times.from_wire, span)) for span in spans)
-            self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
+            self.world.data.shown(claim, *accepted(output))
 
     def _dismiss_all(self, agent: Agent, command: str) -> None:
         lines = terminal.run(agent, command).output.splitlines()
         for claim in agent.snapshot.list(PersistentVolumeClaim):
             own = " ".join(line for line in lines if line.startswith(f"{claim.key.namespace}: "))
-            spans = re.findall(r"from (\S+) to (\S+)", own)
-            ends = (map(times.to_epoch, map(times.from_wire, span)) for span in spans)
-            self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
+            self.world.data.shown(claim, *accepted(own))
 
     def _fail_over(self, agent: Agent, command: str) -> None:
         if self._switch_off(agent, command.split()[-1]):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from edgek.controllers.storage import losses
 from edgek.errors import NotFound, Unavailable
 from tests.simulation.cluster.stateful_trials import fair, run
 from tests.simulation.cluster.world import small_limits
@@ -64,3 +65,10 @@ def test_a_volume_that_is_deleted_while_it_is_prepared_fails_only_the_pod(monkey
 def test_advice_that_cannot_be_carried_out_is_a_violation(command, monkeypatch):
     monkeypatch.setattr(keepers, "_messages", lambda agent: [f"run `{command}`"])
     assert run(0, [trials.node_removed]).startswith("node_removed: advice: ")
+
+
+@pytest.mark.parametrize("since", [losses.BEGINNING, 60.0])
+def test_people_read_each_form_of_a_dismissed_loss(since):
+    span = losses.span(losses.Gap("", since, 120.0))
+    (read,) = keepers.accepted(f"accepted the loss of any writes {span}\npvc/notes dismissed\n")
+    assert (read.since, read.until) == (since, 120.0)
