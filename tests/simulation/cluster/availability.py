@@ -62,6 +62,7 @@ class Availability:
         self.judged = 0  # deletions of ready pods that were compared with a minimum
         self.deleted_at: dict[str, float] = {}  # by the uids of pods
         self._deleters: dict[str, Machine] = {}  # likewise
+        self._in_doubt: set[str] = set()  # the uids of pods whose deleter has lost its store since
         self._losses: list[Loss] = []
 
     def loses_power(self, machine: Machine) -> None:
@@ -70,16 +71,27 @@ class Availability:
         ready = (box for box in machine.containers.values() if box.ready)
         self._losses += [Loss(box, machine.name, now) for box in ready]
 
+    def loses_store(self, machine: Machine) -> None:
+        """Its deletions are gone with its store, unless another host has heard of them."""
+        self._in_doubt |= {uid for uid, deleter in self._deleters.items() if deleter is machine}
+
     def committed(self, agent: Agent, writes: tuple[Write, ...], who: str, waited_s: float) -> None:
         """The agent's cache must not show the writes yet."""
         found = (agent.snapshot.find(w.key) for w in writes if isinstance(w, Delete))
-        pods = [p for p in found if isinstance(p, Pod) and p.metadata.uid not in self.deleted_at]
+        pods = [p for p in found if isinstance(p, Pod) and not self._is_deleted(p)]
+        self._in_doubt -= {pod.metadata.uid for pod in pods}
         self.deleted_at |= {pod.metadata.uid: agent.now for pod in pods}
         self._deleters |= {pod.metadata.uid: agent.machine for pod in pods}
         known_until = agent.now - waited_s - REPORT_S
         for pod in () if who in EXEMPT else pods:
             if self._serves(pod, agent, known_until):
                 self._judge(pod, agent, who, known_until)
+
+    def _is_deleted(self, pod: Pod) -> bool:
+        """Return whether the pod, as some host has it, was deleted before."""
+        if pod.metadata.uid in self._in_doubt:
+            return pod.metadata.deletion_timestamp is not None
+        return pod.metadata.uid in self.deleted_at
 
     def _serves(self, pod: Pod, agent: Agent, known_until: float) -> bool:
         machine = self.world.machines.get(pod.spec.node_name)
@@ -114,13 +126,13 @@ class Availability:
         return list({box.uid: box for box in boxes if self._stays(box, agent)}.values())
 
     def _stays(self, box: Container, agent: Agent) -> bool:
-        """A deletion on the other side of a partition has ended nothing on this side."""
+        """A deletion behind a partition, or in a lost store, has ended nothing on this side."""
         deleter = self._deleters.get(box.uid)
         if deleter is None:
             return True
         known = agent.snapshot.find(box.key)
         is_unaware = known is not None and known.metadata.deletion_timestamp is None
-        return is_unaware and not self._is_connected(deleter, agent)
+        return is_unaware and (box.uid in self._in_doubt or not self._is_connected(deleter, agent))
 
     def _is_unnoticed(self, loss: Loss, agent: Agent) -> bool:
         peer = agent.view.peers.get(loss.host)

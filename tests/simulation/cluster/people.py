@@ -272,6 +272,7 @@ class People:
         machine.restored_life = machine.epoch + 1
         machine.buried.clear()
         machine.epochs.clear()
+        self.world.availability.loses_store(machine)
         self.world.ledger.store_lost[machine.name] = self.world.net.now
 
     def _retire(self, machine: Machine) -> None:

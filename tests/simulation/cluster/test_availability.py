@@ -3,6 +3,7 @@
 import pytest
 
 from edgek.api.apps import EndpointSlice
+from edgek.controllers.runtime.writes import delete
 from tests.simulation.cluster import trials
 from tests.simulation.cluster.days import Days, cordon
 from tests.simulation.cluster.world import small_limits
@@ -88,3 +89,25 @@ def test_a_rollout_waits_for_the_endpoints_of_a_host_that_is_suspect_for_long(wo
     listed = [it for slice_ in snapshot.list(EndpointSlice) for it in slice_.endpoints]
     used = {it.target_ref.uid for it in listed if it.conditions.ready}
     assert used.isdisjoint(world.availability.deleted_at)
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_pod_counts_again_if_its_deletion_was_lost_with_a_store(world):
+    first, second, wiped = world.machines.values()
+    trials._apply(first.agent, deployment_yaml("a", replicas=3))
+    world.calm()
+    world.steady = False
+    (box,) = wiped.containers.values()
+    world.net.cut({wiped.place}, {first.place, second.place})
+    world.net.run(20.0)
+    wiped.agent.commit(delete(box.pod), who="trial")
+    world.stop(wiped, power=True)
+    world.people._replace_disk(wiped, None)
+    world.calm()
+    assert ready_on(wiped) == {box.key.name}
+    judged = world.availability.judged
+
+    trials._apply(first.agent, deployment_yaml("a", replicas=3, image="img:2"))
+    world.calm()
+
+    assert world.availability.judged == judged + 3
