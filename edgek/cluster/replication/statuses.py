@@ -24,14 +24,15 @@ class Statuses:
     def __init__(self, streams: Streams) -> None:
         self._streams = streams
         self._from: dict[ObjectKey, str] = {}  # the sending peer, until the store shows the status
-        self._early: dict[ObjectKey, ForeignStatus] = {}  # of objects that are not here yet
+        # The newest status of each object that is not here yet, by its key and uid.
+        self._early: dict[tuple[ObjectKey, str], ForeignStatus] = {}
 
     def take(self, session: Session, status: Status, now: float) -> Iterable[ForeignWrite]:
         source = self._streams.source
         for key, item in status.items:
             session.counters.statuses_in += 1
-            present = source.status(key)
-            if present is not None and present.stamp >= item.stamp:
+            held = source.status(key), self._early.get((key, item.uid))
+            if any(it is not None and it.stamp >= item.stamp for it in held):
                 continue
             session.counters.statuses_new += 1
             self._from[key] = session.peer
@@ -42,12 +43,12 @@ class Statuses:
 
     def _keep_early(self, key: ObjectKey, item: ForeignStatus) -> None:
         """Keep a status until its object arrives. The oldest are dropped, as most never will."""
-        self._early.pop(key, None)
-        self._early[key] = item
+        self._early.pop((key, item.uid), None)
+        self._early[key, item.uid] = item
         if len(self._early) > EARLY_MAX:
             oldest = next(iter(self._early))
             del self._early[oldest]
-            self._from.pop(oldest, None)
+            self._from.pop(oldest[0], None)
 
     def shown(self, key: ObjectKey) -> None:
         """Record that the store has accepted that status, or had a newer one."""
@@ -55,9 +56,9 @@ class Statuses:
 
     def arrived(self) -> list[ShowStatus]:
         """Take the early statuses whose objects have now arrived."""
-        uid = self._streams.source.uid
-        here = [k for k, s in self._early.items() if uid(k) == s.uid]
-        return [ShowStatus(k, self._early.pop(k)) for k in here]
+        uid_of = self._streams.source.uid
+        here = [(key, uid) for key, uid in self._early if uid_of(key) == uid]
+        return [ShowStatus(key, self._early.pop((key, uid))) for key, uid in here]
 
     def relink(self, writer: Session, links: frozenset[str]) -> None:
         """Record the peer's current links. Statuses that it sent on a link that has since closed

@@ -418,6 +418,20 @@ def test_a_status_before_its_object_waits_for_it(node, other, monkeypatch):
     assert node.exchange._statuses._early == {}
 
 
+@pytest.mark.parametrize("is_of_a_namesake", [False, True])
+def test_a_waiting_status_is_not_displaced_by_an_older_one(node, other, is_of_a_namesake):
+    other.commit_now([Create(deployment(), {"spec": {}})])
+    node.connect()
+    uid = other.replica.uid(deployment())
+    node.hear(Status(((deployment(), status(uid, {"a": 2}, counter=2)),)))
+    older = status("former" if is_of_a_namesake else uid, {"a": 1}, counter=1)
+    node.hear(Status(((deployment(), older),)))
+    node.hear(entries_of(other))
+    doc = node.store.get(deployment())
+    assert doc is not None
+    assert doc["status"] == {"a": 2}
+
+
 def test_while_the_store_refuses_logs_are_let_go_and_statuses_are_not(node, other):
     other.commit_now([Create(deployment(), {"spec": {"replicas": 1}})])
     node.connect(positions={other.replica.origin: At(1, b"h" * 8)})
