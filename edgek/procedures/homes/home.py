@@ -101,7 +101,7 @@ def reach(
     if host is None:
         login = f"--ssh pi@{member['address'] or node}"
         hint = f"run this on {node}, which needs no ssh, or say how you log in to it: {login}"
-        raise Failure(f"nothing was changed: ssh does not reach the node {node}", hint)
+        raise Failure(f"nothing was changed: ssh does not reach the host {node}", hint)
     return HomeHost(node, host)
 
 

@@ -43,7 +43,7 @@ class Preparation(NamedTuple):
     def lines(self) -> Iterator[str]:
         yield from self.root.lines
         for grant in self.data:
-            yield f"The replicas go into {Path(grant, REPLICAS)}, which no pod sees."
+            yield f"The replicas go into {Path(grant, REPLICAS)}, which no container sees."
 
 
 class Spare(NamedTuple):
