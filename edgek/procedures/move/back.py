@@ -59,7 +59,8 @@ def plan(
     state = failovers.progress(client, node)
     if not state["hasReturned"]:
         hint = "run this again when `edgek status` names it"
-        raise Failure(f"nothing was changed: {node} has not returned", hint)
+        why = f"{node} has not returned, or this host is still catching up"
+        raise Failure(f"nothing was changed: {why}", hint)
     planned, target = MoveBackPlan(node, [], {}), None
     for name in state["displaced"]:
         options = planning.MoveOptions(name, node, bandwidth=bandwidth)

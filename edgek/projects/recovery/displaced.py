@@ -17,6 +17,7 @@ from edgek.api.podspec.spec import PodSpec
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import places
 from edgek.projects.project import Project, compose_name
@@ -30,6 +31,11 @@ def record(successors: Sequence[PersistentVolume], snapshot: Snapshot) -> Iterat
         old = claims.volume_of(claim, snapshot) if claim else None
         if claim and old and new.node() not in (old.node(), _left_node(claim, snapshot)):
             yield from edit(claim, with_annotations(claim, {FAILED_OVER_FROM: old.key.name}))
+
+
+def has_returned(node: str, snapshot: Snapshot) -> bool:
+    """Return whether a move back can begin: the node is in reach, and this agent has caught up."""
+    return not (replicas.is_lost(node, snapshot) or snapshot.presence.behind)
 
 
 def projects(node: str, snapshot: Snapshot) -> list[str]:

@@ -288,7 +288,8 @@ def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if has_services or any(FAILED_OVER_FROM in each for each in marks):
         from edgek.projects.recovery import displaced  # An idle agent does not need its memory.
 
-        if names := tuple(displaced.projects(node.key.name, snapshot)):
+        names = tuple(displaced.projects(node.key.name, snapshot))
+        if names and displaced.has_returned(node.key.name, snapshot):
             text = f"these projects have left it, and run on another host: {', '.join(names)}"
             back = edgek("project", "move", "--back", node.key.name)
             step = Step("move them back with", back)

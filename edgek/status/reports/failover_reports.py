@@ -84,7 +84,7 @@ def document(lost: str, items: Sequence[ProjectFailover], snapshot: Snapshot) ->
         "addresses": list(_address_changes(lost, items, snapshot)),
         "routesAt": _route_addresses(lost, snapshot),
         "displaced": displaced.projects(lost, snapshot),
-        "hasReturned": not (replicas.is_lost(lost, snapshot) or snapshot.presence.behind),
+        "hasReturned": displaced.has_returned(lost, snapshot),
     }
 
 

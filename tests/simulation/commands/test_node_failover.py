@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from edgek.cluster.replication.backlog import Backlog, Behind
 from edgek.storage.replicas.sender import Sender
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
@@ -51,6 +52,28 @@ def test_a_project_fails_over_and_moves_back_and_no_write_is_gone(site):
     assert saved | newest <= shop.data()
     assert shop.directory(FILES) == shop.folder("n1") / "files"
     assert lost <= shop.kept_in("n1/state/volumes/")
+
+
+def test_status_names_the_move_back_only_once_the_returned_host_has_caught_up(site):
+    def is_advised():
+        return "move --back n1" in site.attempt("edgek status -o json", on="n1").output
+
+    def behind(backlog):
+        return Behind.REPLAYING if backlog is agent.exchange.backlog else None
+
+    lose_host(site)
+    site.run(FAILOVER)
+    site.switch_on("n1")
+    agent = site.world.machines["n1"].agent
+
+    with patch.object(Backlog, "behind", property(behind)):
+        site.wait(lambda: agent.snapshot.presence.behind)
+        site.refuses(BACK, "this host is still catching up", on="n1")
+        assert not is_advised()
+
+    site.wait(lambda: not agent.snapshot.presence.behind)
+    assert is_advised()
+    site.run(BACK, on="n1")
 
 
 def test_a_failover_overwrites_no_other_files_and_a_removal_keeps_the_folders_data(site):
