@@ -13,6 +13,7 @@ from edgek.api.decoding.decode import admit
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.cluster.membership import State
 from edgek.cluster.replication.stall import STALL_S
 from edgek.cluster.store import history
 from edgek.cluster.store.api import Apply, Delete
@@ -245,7 +246,16 @@ def late_packets(seed: int) -> None:
     world.agree()
     world.net.run(SPREAD_S)
     world.steady = True
-    world.net.run(world.fair.echo_s)
+
+    def is_doubted() -> bool:
+        """An old verdict that is believed makes a suspicion, and a death only if that lasts."""
+        known = (m for agent in world.agents for m in agent.core.roster.members.values())
+        return any(member.state is not State.ALIVE for member in known)
+
+    for _ in range(round(world.fair.echo_s / CLOSELY_S)):
+        world.net.run(CLOSELY_S)
+        if is_doubted():
+            raise Broken("agreed: a host is suspected for what was said before its return")
 
 
 def one_works_on_it(seed: int) -> None:
