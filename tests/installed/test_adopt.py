@@ -160,7 +160,7 @@ def test_a_project_that_does_not_become_ready_runs_in_docker_again(site):
     pi, policies, _ = site
     before, broken = in_docker(pi), FILES["wiki/compose.yaml"].replace("select 1", "nonsense")
     write(pi, f"{APPS}/wiki/compose.yaml", broken)
-    done = pi.attempt("edgek adopt --yes wiki --timeout 10s")
+    done = pi.attempt("edgek adopt --yes wiki --timeout 10s", timeout_s=600)
     write(pi, f"{APPS}/wiki/compose.yaml", FILES["wiki/compose.yaml"])
     assert done.returncode == 1
     assert "wiki: it runs in Docker again" in done.stdout, done.stdout
