@@ -4,21 +4,19 @@ from __future__ import annotations
 
 import io
 import json
-import os
-import pty
 import re
 import shutil
 import subprocess
 import tarfile
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from edgek.api.stored.update_record import merged
 from tests.e2e.conftest import Node, cluster, hosts
+from tests.e2e.harness.terminal import in_terminal
 from tests.e2e.harness.updates import REGISTRY, push, running
 from tests.support.pods import archives
 from tests.support.pods.podman_host import root_archive
@@ -149,23 +147,6 @@ def forge(host: Node, tmp_path: Path) -> Iterator[Forge]:
     with running(host, tmp_path / "requests", "docker-registry", "serve", str(settings)):
         until(lambda: ":5000 " in host.run("ss", "-ltn").stdout, "the registry listens", 30)
         yield Forge(host, f"p{archives.digest(bytes(tmp_path))[:6]}", tmp_path)
-
-
-def in_terminal(host: Node, argv: tuple[str, ...], answers: dict[str, str]) -> tuple[int, str]:
-    """Run edgek, and type each answer once its cue has appeared. Return the exit code and text."""
-    master, slave = pty.openpty()
-    command = ["setsid", "--ctty", "--wait", *host.prefix, "edgek", *argv]
-    shown = ""
-    with subprocess.Popen(command, stdin=slave, stdout=slave, stderr=slave) as process:
-        os.close(slave)
-        with suppress(OSError):  # The terminal is closed.
-            while chunk := os.read(master, 4096):
-                shown += chunk.decode(errors="replace")
-                for cue in [cue for cue in answers if cue in shown]:
-                    os.write(master, answers.pop(cue).encode())
-    os.close(master)
-    print(shown)
-    return process.returncode, shown
 
 
 def test_edgek_update_undoes_what_is_dead_under_s6(forge: Forge) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
+from tests.e2e.harness.terminal import in_terminal
 from tests.support.pods import archives
 from tests.support.polling import until
 
@@ -152,7 +153,7 @@ def test_a_removed_folder_comes_back_and_the_others_are_saved(node: Node) -> Non
 
 
 @pytest.mark.long
-def test_a_damaged_point_is_restored_only_at_a_terminal_and_harms_no_other(node: Node) -> None:
+def test_a_damaged_point_is_restored_only_with_consent_and_harms_no_other(node: Node) -> None:
     folder = node.projects_dir / "notes"
     owner = node.state_dir.stat()
     for path in (folder, folder / "data", folder / "config"):
@@ -176,14 +177,13 @@ def test_a_damaged_point_is_restored_only_at_a_terminal_and_harms_no_other(node:
         later = take()
         sh("cd /data; for name in cut gone whole; do echo new >$name; done")
 
-        restore = ("edgek", "project", "restore", "notes", damaged, "--yes")
-        refused = node.run(*restore, check=False, stdin=subprocess.DEVNULL)
+        restore = ("project", "restore", "notes", damaged)
+        refused = node.run("edgek", *restore, "--yes", check=False, stdin=subprocess.DEVNULL)
         assert refused.returncode == 1
         assert "'cut' has 0 bytes instead of 4, 'gone' is missing" in refused.stderr
-        keyboard, terminal = os.openpty()
-        with open(keyboard, "wb", buffering=0) as typed, open(terminal) as stdin:
-            typed.write(b"y\n")
-            assert "were not restored: 'cut', 'gone'" in node.run(*restore, stdin=stdin).stdout
+        code, shown = in_terminal(node, restore, {"Go on?": "y\n", "this damaged copy?": "y\n"})
+        assert code == 0
+        assert "were not restored: 'cut', 'gone'" in shown
         assert sh("cat /data/cut /data/gone /data/whole").split() == ["new", "new", "old"]
 
         node.edgek("project", "restore", "notes", later, "--yes")
