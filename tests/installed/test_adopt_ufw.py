@@ -121,7 +121,11 @@ def test_the_plan_refuses_a_firewall_that_no_grant_opens_and_its_remedy_works(ho
         assert "nftables: ip own forward" in refused.stdout
         assert len(host.run("docker ps -q").split()) == 2
         host.run(re.search("run this first: (.*)", refused.stdout)[1].replace("sudo ", ""))
-        host.run("edgek adopt --dry-run")
+        plan = host.attempt("edgek adopt --dry-run").stdout
+        assert "nftables: ip own forward" not in plan
+        # The chain closes Docker's ports, and the remedy opens those of pods.
+        assert "In doubt: The firewall closes the port 8080/tcp" in plan
+        assert "To accept that, and take over shop" in plan
     finally:
         host.run("nft delete table ip own")
 
