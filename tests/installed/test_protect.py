@@ -127,6 +127,7 @@ def test_a_bare_host_of_another_name_starts_again(hosts):
     attic.run(as_pi("cat > kit.txt"), cellar.run(f"cat {KIT}"))
     cellar.attempt("systemctl poweroff")
     attic.run("edgek uninstall --purge --yes")
+    attic.run("rm -r /home/pi/apps")  # `protect` has made the project's folder for its replicas.
     environments.unpack(attic)
     too_early = say(attic, f"sudo {VENV}/bin/edgek restore --kit kit.txt", 1)
     assert f"sudo {VENV}/bin/edgek install" in too_early
