@@ -12,6 +12,9 @@ from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
 PATIENCE_MS = 60_000
 PHONE = {"width": 390, "height": 844}
 MARKUP = "<img src=x onerror=alert(1)><b>bold"
+TOO_WIDE = """[...document.querySelectorAll("body *")]
+    .filter((it) => it.scrollWidth > it.clientWidth && it.clientWidth)
+    .map((it) => it.outerHTML.slice(0, 400)).join("\\n")"""
 expect.set_options(timeout=PATIENCE_MS)
 
 
@@ -76,5 +79,5 @@ def look(page, name):
         page.screenshot(path=Path(folder, f"{name}.png"), full_page=is_whole)
     # One script finds and measures them, because a closed dialog is removed a moment later.
     overflows = "(parts) => parts.map((it) => it.scrollWidth - it.clientWidth)"
-    assert max(page.locator("html, dialog").evaluate_all(overflows)) <= 0
+    assert max(page.locator("html, dialog").evaluate_all(overflows)) <= 0, page.evaluate(TOO_WIDE)
     assert page.locator("img, b").count() == 0
