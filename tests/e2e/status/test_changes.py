@@ -17,6 +17,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: crashes}
 spec:
+  nodeName: node1  # The power cut of node3 would lose a log that it has only just kept.
   restartPolicy: Never
   containers:
     - name: app
