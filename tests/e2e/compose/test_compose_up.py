@@ -187,6 +187,9 @@ def test_one_command_brings_back_a_removed_volume(host, meanwhile):
     host.edgek("compose", *mark, cwd=project.folder)
     (step,) = re.findall("^  edgek (.*)", project.edgek("compose down -v").stderr, re.M)
     project.edgek(f"compose {meanwhile}")
+    if meanwhile == "up -d":  # It has made a new volume, which is replaced only with consent.
+        assert "replaces the intact volume" in project.edgek(step, 1).stderr
+        step += " --yes"
     project.edgek(step)
     project.edgek("compose up -d --wait")
     assert "kept" in project.versions()
@@ -247,11 +250,11 @@ def test_down_spares_the_volumes_that_were_not_asked_for(host):
     project.write(db=shell(RUN, volumes=["data:/data"]))
     project.edgek("compose create")
     project.write(db=shell(RUN, no_such_key=1))
-    assert "nothing was removed" in project.edgek("compose down -v", 1).stderr
+    assert "nothing was changed" in project.edgek("compose down -v", 1).stderr
 
     other = Project(host, "unrelated")
     other.write(web=shell(RUN))
-    assert "nothing was removed" in other.edgek("compose -p spared down -v", 1).stderr
+    assert "nothing was changed" in other.edgek("compose -p spared down -v", 1).stderr
     other.edgek("compose -p spared down")
     assert other.edgek("compose -p spared ps -aq").stdout == ""
 
