@@ -93,6 +93,7 @@ def test_each_rule_notices_sabotage(tmp_path: Path) -> None:
         sabotage("busybox rm /www/cgi-bin/write")
         breaks("rule 4, settled-but-down")
 
+        lifecycle.restart(owner)  # A stop would keep the container, which lacks that program.
         lifecycle.stop(owner)
         owner.must("start -n ledger --all")
         assert waiting.until(lambda: owner.client.answer_since(0))
