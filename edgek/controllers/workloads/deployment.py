@@ -205,13 +205,12 @@ class Rollout:
         As in Kubernetes, an old ReplicaSet keeps its own minReadySeconds."""
         size = rs.spec.replicas or 0
         min_ready_s = rs.spec.min_ready_seconds or 0
-        ready = [
+        reported = [
             pod
             for pod in self.snapshot.indexed(Pod, "boundOwner", rs.metadata.uid or "")
-            if podstate.is_active(pod)
-            and away_since(pod, self.snapshot.presence) is None
-            and podstate.is_available(pod, 0, self.now)
+            if podstate.is_active(pod) and podstate.is_available(pod, 0, self.now)
         ]
+        ready = [pod for pod in reported if away_since(pod, self.snapshot.presence) is None]
         available = sum(podstate.is_available(pod, min_ready_s, self.now) for pod in ready)
         at = rs.metadata.creation_timestamp
         return Sized(
@@ -221,6 +220,7 @@ class Rollout:
             order=(times.to_wire(at) if at else "~", rs.metadata.name),
             max_before=number_in(rs, MAX) or 0,
             ready=min(size, len(ready)),
+            away=len(reported) - len(ready),
         )
 
     def awaits_hosts(self) -> bool:

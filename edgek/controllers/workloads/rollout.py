@@ -38,6 +38,7 @@ class Sized:
     order: tuple[str, str] = ("", "")  # creation time and name: oldest first
     max_before: int = 0  # replicas + surge when it was last sized; 0: not known
     ready: int = 0  # pods that serve, even if not yet for minReadySeconds; never more than `size`
+    away: int = 0  # pods that were ready when their hosts went away, and may yet serve again
 
 
 def resolve(value: IntOrString | None, replicas: int, *, up: bool) -> int:
@@ -76,7 +77,8 @@ def old_sizes(replicas: int, limits: Bounds, old: Sequence[Sized], new: Sized) -
     """Return the next size, by uid, of each old ReplicaSet that shrinks now, oldest first.
 
     Unavailable pods are removed first, then as many available ones as maxUnavailable allows. Unlike
-    in Kubernetes, unready pods go before those that serve but are not yet available."""
+    in Kubernetes, the unavailable ones have an order among all sets: unready pods, then those that
+    were ready on a host that is away, then those that serve but are not yet available."""
     total = sum(s.size for s in old) + new.size
     floor = replicas - limits.unavailable
     spare = total - floor - (new.size - new.available)
@@ -85,12 +87,12 @@ def old_sizes(replicas: int, limits: Bounds, old: Sequence[Sized], new: Sized) -
     sizes = {s.uid: s.size for s in old}
     ordered = sorted(old, key=lambda s: s.order)
     left = spare
-    for s in ordered:
-        cut = min(left, s.size - max(s.ready, s.available))
-        sizes[s.uid] -= cut
-        left -= cut
-    for s in ordered:
-        cut = min(left, sizes[s.uid] - s.available)
+    serving = [(s, max(s.ready, s.available)) for s in ordered]
+    steps = [(s, ready + s.away) for s, ready in serving]  # Each names how many pods a set keeps.
+    steps += serving
+    steps += [(s, s.available) for s in ordered]
+    for s, kept in steps:
+        cut = min(left, max(sizes[s.uid] - kept, 0))
         sizes[s.uid] -= cut
         left -= cut
     available = sum(s.available for s in old) + new.available

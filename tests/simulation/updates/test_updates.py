@@ -54,6 +54,20 @@ def test_a_rollback_undoes_a_changed_secret_on_every_host():
         assert trials.run(seed, [*SHAPES][seed % len(SHAPES)], trials.changed_secret) == "", seed
 
 
+def test_a_pod_that_hangs_gives_way_before_a_sound_one_whose_agent_is_away():
+    def trial(world):
+        world.apply(world.agents[0], "hangs:2")
+        world.net.run(5.0)
+        away = next(m for m in world.staying if any(b.ready for b in m.containers.values()))
+        world.upgrade(away, 90.0)
+        world.apply(next(m.agent for m in world.staying if m.agent), "hangs:3")
+        world.net.run(90.0)
+        world.calm()
+
+    for seed in seeds(1):
+        assert trials.run(seed, "deployment", trial) == "", seed
+
+
 @pytest.mark.parametrize("shape", [*SHAPES, pytest.param(FOLDERS, marks=pytest.mark.long)])
 def test_updates_survive_a_storm(shape):
     for seed in seeds(1):

@@ -109,6 +109,14 @@ def test_pods_that_are_not_available_go_before_those_that_are_oldest_sets_first(
     assert old_sizes(8, Bounds(0, 5), old, Sized("new", 0, 0)) == {"old": 0, "young": 3}
 
 
+def test_a_ready_pod_on_an_away_host_goes_after_unready_pods_and_before_those_that_serve():
+    sound = Sized("sound", 3, 2, order=("1", "a"), ready=2, away=1)
+    hung = Sized("hung", 1, 0, order=("2", "b"))
+    assert old_sizes(3, Bounds(1, 0), [sound, hung], Sized("new", 0, 0)) == {"hung": 0}
+    warming = Sized("warming", 1, 0, order=("0", "c"), ready=1)
+    assert old_sizes(3, Bounds(1, 0), [sound, warming], Sized("new", 0, 0)) == {"sound": 2}
+
+
 @pytest.mark.parametrize(
     ("replicas", "surge", "before", "sizes", "expected"),
     [
