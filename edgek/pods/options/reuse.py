@@ -99,7 +99,7 @@ def why_not(c: ObservedContainer, now: MadeOf) -> str:
     for part, change in _CHANGES.items():
         if part in before and before[part] != after[part]:
             return change
-    if c.reason == "StartError" and responses.lacks_storage(c.message):
+    if c.reason == "StartError" and responses.lacks_storage(c.message, c.id):
         return "Podman has lost its storage"
     return ""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -123,6 +124,17 @@ def test_a_service_that_has_ended_starts_with_its_files(project: Project, start:
 
 
 @pytest.mark.long
+def test_one_whose_folder_a_power_cut_has_lost_is_recreated(project: Project) -> None:
+    """That needs a cut within seconds of its creation, so the test removes the folder itself."""
+    (status,) = project.pods()["db"]["status"]["containerStatuses"]
+    id = status["containerID"].partition("://")[2]
+    project.edgek("compose stop db")
+    shutil.rmtree(project.node.state_dir / "storage/overlay-containers" / id)
+    project.edgek("compose start db", check=False)
+    until_equal(lambda: project.runs("db"), 1)
+    assert "Podman has lost its storage" in project.edgek("events -n kept")
+
+
 def test_an_edit_a_changed_secret_and_a_restore_recreate_it(project: Project) -> None:
     project.edgek("compose stop")
     (project.folder / "compose.yaml").write_text(PROJECT.replace("MODE: one", "MODE: two"))

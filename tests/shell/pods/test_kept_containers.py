@@ -140,6 +140,7 @@ async def test_a_start_after_a_power_cut_makes_the_checks_too(service, autojump_
         "runtime crun is missing",
         "crun: executable file `app` not found in $PATH: No such file or directory",
         "mounting storage for container 72c3: creating overlay mount: cannot allocate memory",
+        'failed to mount shm tmpfs "/overlay-containers/other/userdata/shm": no such file',
     ],
 )
 async def test_failed_starts_do_not_cost_the_container(service, autojump_clock, error):

@@ -97,10 +97,15 @@ def may_lack_runc(error: str) -> bool:
     return re.search("conmon failed|/runc: no such file", error) is not None
 
 
-def lacks_storage(error: str) -> bool:
-    """Return whether an error says that Podman's store no longer has a container's files."""
+def lacks_storage(error: str, id: str) -> bool:
+    """Return whether an error says that Podman's store no longer has this container's files.
+
+    Podman syncs its database but not the store. So after a power cut, a new container may lack its
+    layer, its record, or the folder for its `config.json` and its /dev/shm."""
     unknown = "layer not known|container not known|no such container"
-    return re.search(f"(mounting storage for|from store).*: ({unknown})", error) is not None
+    no_record = f"(mounting storage for|from store).*: ({unknown})"
+    no_folder = rf'/{id}/userdata/(config\.json|shm)"?: no such file'
+    return re.search(f"{no_record}|{no_folder}", error) is not None
 
 
 def uid(archive: bytes, user: str) -> int | None:
