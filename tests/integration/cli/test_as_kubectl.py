@@ -154,8 +154,9 @@ async def test_the_same_manifest_from_the_same_words(both, tmp_path, words):
 
 
 @needs_busybox
-async def test_kubectl_copies_and_attaches(both, tmp_path):
+async def test_kubectl_copies_and_attaches(both, tmp_path, monkeypatch):
     kubectl, _ = both
+    kubectl.delay_execs(monkeypatch)
     (tmp_path / "file").write_text("some")
     await kubectl("cp", str(tmp_path / "file"), f"default/pod:{tmp_path}/there")
     assert (tmp_path / "there").read_text() == "some"

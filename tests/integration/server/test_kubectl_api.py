@@ -124,7 +124,8 @@ async def test_logs_and_describe(kubectl):
     assert "container x is not valid" in await kubectl("logs", "pod", "-c", "x", code=1)
 
 
-async def test_exec_with_output_stdin_and_exit_code(kubectl):
+async def test_exec_with_output_stdin_and_exit_code(kubectl, monkeypatch):
+    kubectl.delay_execs(monkeypatch)
     assert await kubectl("exec", "pod", "--", "echo", "hi") == "hi\n"
     assert await kubectl("exec", "-i", "pod", "--", "cat", stdin=b"through\n") == "through\n"
     assert "exit code 3" in await kubectl("exec", "pod", "--", "exit", "3", code=3)

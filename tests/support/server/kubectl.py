@@ -13,6 +13,7 @@ from tests.support.server.serverkit import FakePodIO, serving
 KUBECTL = shutil.which("kubectl")
 pytestmark = pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")
 
+EXEC_START_S = 0.5
 MANIFEST = """
 apiVersion: apps/v1
 kind: Deployment
@@ -53,6 +54,21 @@ class Kubectl:
         out = (done.stdout + done.stderr).decode()
         assert done.returncode == code, f"{words}: exit {done.returncode}: {out}"
         return out
+
+    def delay_execs(self, monkeypatch):
+        """Let a program take time to start, as it does in a container.
+
+        kubectl 1.34 reads its WebSocket before it has set up its streams. It discards a message
+        that comes in between, and prints "Unknown stream id". A fake can answer that early.
+        """
+        fake = type(self.world.pod_io)
+        start = fake.exec
+
+        async def start_later(*args, **options):
+            await trio.sleep(EXEC_START_S)
+            return await start(*args, **options)
+
+        monkeypatch.setattr(fake, "exec", start_later)
 
 
 @pytest.fixture
