@@ -33,6 +33,7 @@ from edgek.agent.peers.levels import GuardedStream
 from edgek.agent.peers.listener import TLSStream
 from edgek.agent.peers.task import Peers
 from edgek.api.cluster import Member
+from edgek.api.core import Node
 from edgek.api.levels import LEVEL
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.cache import Cache
@@ -362,10 +363,18 @@ class Clustering:
         return int(at.timestamp() * 1000) if at is not None else 0
 
 
-async def catch_up(current: trio.Event, membership: Membership, settle_s: float) -> None:
-    """Wait until the store has caught up with a peer, or this host has found that it is alone."""
-    with trio.move_on_after(START_GRACE_S):
+async def catch_up(
+    current: trio.Event, cache: Cache, membership: Membership, settle_s: float
+) -> None:
+    """Wait until the store has caught up with a peer, or this host has found that it is alone.
+
+    Members that have not answered yet get their time too. If their agents were restarted together
+    with this one, their hosts still serve their addresses.
+    """
+    with trio.move_on_after(START_GRACE_S), cache.changes((Node,)) as changes:
         await current.wait()
+        while cache.presence.unknown:
+            await changes.wait()
     with trio.move_on_after(CATCH_UP_S - START_GRACE_S if membership.view.others() else 0):
         await current.wait()
     if current.is_set():

@@ -514,7 +514,7 @@ class _Agent:
     async def _may_announce(self, current: trio.Event) -> None:
         """Wait until the store is recent enough to say which addresses this host carries."""
         await self.cache.wait_joined()
-        await catch_up(current, self.membership, self.config.settle_s)
+        await catch_up(current, self.cache, self.membership, self.config.settle_s)
 
     async def start_pods(self, workers: trio.Nursery, store: LmdbStore, zygote: Zygote) -> None:
         config, report, images = self.config, self.report, self.image_transfers

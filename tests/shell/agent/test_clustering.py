@@ -20,6 +20,7 @@ from edgek.api.cluster import Member, MemberSpec
 from edgek.api.codec import unstructure
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.membership import Alone, Peer, State, View
 from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.security.clone_detection import PLACE, SETTLED_S, is_elsewhere
@@ -98,7 +99,27 @@ async def test_a_host_waits_to_catch_up_unless_it_is_alone(
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(replicate)
-        await module.catch_up(current, Source(peer("a"), *map(peer, others)), settle_s=1)
+        await module.catch_up(current, Cache(), Source(peer("a"), *map(peer, others)), settle_s=1)
+        nursery.cancel_scope.cancel()
+    assert trio.current_time() - start == pytest.approx(waited_s)
+
+
+@pytest.mark.parametrize(("heard_after_s", "waited_s"), [(4, 5), (999, 11)])
+async def test_a_host_that_has_caught_up_waits_for_a_member_that_has_not_answered(
+    heard_after_s, waited_s, autojump_clock
+):
+    bench, current, start = Bench(), trio.Event(), trio.current_time()
+    bench.commit(node("c"))
+    bench.cache.present(NodeLiveness(unknown=frozenset("c")))
+    current.set()
+
+    async def hear():
+        await trio.sleep(heard_after_s)
+        bench.cache.present(NodeLiveness())
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(hear)
+        await module.catch_up(current, bench.cache, Source(peer("a"), peer("b")), settle_s=1)
         nursery.cancel_scope.cancel()
     assert trio.current_time() - start == pytest.approx(waited_s)
 

@@ -74,7 +74,7 @@ class Announcing:
 
     def keep(self):
         agent, routes = self.agent, self.routes
-        if self.current is None and agent.exchange.current:
+        if self.current is None and agent.exchange.current and not agent.cache.presence.unknown:
             self.current = agent.now
         limit_s = CATCH_UP_S if agent.view.others() else START_GRACE_S
         end = self.current + agent.config.settle_s if self.current else self.started + limit_s
@@ -183,6 +183,20 @@ def test_a_host_that_returns_or_restarts_moves_no_address(lan):
         lan.run(20, unchanged=True)
         world.upgrade(world.rng.choice(world.staying), world.rng.uniform(1, 15))
         lan.run(30, unchanged=True)
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_agents_that_restart_together_move_no_address(lan):
+    """The two that return first have not heard that the third is only restarting."""
+    world = lan.world
+    for n in range(8):
+        balancer(world.agents[0], f"s{n}", 80)
+    lan.run(10)
+    last = world.rng.choice(sorted({names[0] for names in lan.carriers().values()}))
+    for name, machine in world.machines.items():
+        world.upgrade(machine, START_GRACE_S if name == last else world.rng.uniform(1, 3))
+    lan.run(40, unchanged=True)
+    assert len(lan.services()) == len(lan.carriers()) == 8
 
 
 @pytest.mark.parametrize("seed", seeds(3))
