@@ -93,6 +93,7 @@ class View:
     peers: Mapping[str, Peer] = field(factory=dict)
     changed_s: float = 0.0
     alone: bool = False  # no peer answers (`gossip/silence.py`), even if none is dead yet
+    unasked: frozenset[str] = frozenset()  # `alone` was found while their agents were restarting
     removed_by: str = ""  # no peer answers, and this member reports that we were removed
     live: frozenset[str] = field(init=False)
 
@@ -113,8 +114,9 @@ class View:
         because requests to them would time out until each is declared dead. One answer ends that.
         Nodes that are reachable only indirectly are excluded too: gossip and replication can pass
         through a third host, but pod traffic cannot. So are those whose link has stalled. The pods
-        of a busy node answer without its agent."""
-        silent = (p for p in self.others() if self.alone or p.indirect or p.stalled)
+        of a busy or restarting node answer without its agent."""
+        unheard = self.live - self.unasked if self.alone else frozenset()
+        silent = (p for p in self.others() if p.name in unheard or p.indirect or p.stalled)
         return self.live - {p.name for p in silent if not p.busy}
 
     def bad_links(self) -> dict[str, BadLink]:

@@ -6,7 +6,8 @@ This module never changes the state of a member.
 Every ack or TCP response proves that a round trip works. After `silence_s` without one, a few
 members are pinged at once, newly chosen for each of `silence_rounds` rounds. If none answers, the
 host counts as isolated until the next answer. An unplugged cable is therefore detected after
-these rounds, regardless of the local health score.
+these rounds, regardless of the local health score. A member whose agent is restarting cannot answer
+and is not asked, so the result says nothing about the way to its pods.
 
 If this process itself was paused, `restart` begins the whole measurement again. A host that already
 counts as isolated stays so until a member answers.
@@ -34,6 +35,7 @@ class Silence:
     _rng: Rng
     _answered_s: float  # at first, the time of the start
     alone: bool = False
+    unasked: frozenset[str] = frozenset()  # names of members that the last round left out
     _rounds: int = 0
 
     def answered(self, now: float) -> None:
@@ -66,6 +68,8 @@ class Silence:
             self._timers.set(TIMER, silent_until)
         elif self._rounds < self._settings.silence_rounds:
             self._rounds += 1
+            members = self._roster.members.values()
+            self.unasked = frozenset(m.alive.name for m in members if m.live and not m.reachable)
             is_explained = self._rounds == 1 and self._prober.awaits_slow_answer(now)
             others = [] if is_explained else self._roster.reachable_others()
             for member in self._rng.sample(others, min(self._settings.silence_asked, len(others))):

@@ -207,6 +207,7 @@ class Swim:
             peers=roster.peers(),
             changed_s=roster.changed_s,
             alone=self.silence.alone,
+            unasked=self.silence.unasked if self.silence.alone else frozenset(),
         )
 
     def known_addresses(self) -> list[Address]:

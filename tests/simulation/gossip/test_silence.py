@@ -109,6 +109,24 @@ def test_one_member_that_answers_is_enough_against_it(seed):
 
 
 @seeded
+@pytest.mark.parametrize("away_s", [ALONE_S - 0.2, ALONE_S + 1])
+def test_packets_go_on_to_a_restarting_host_when_all_others_are_switched_off(seed, away_s):
+    world = GossipWorld(seed, FAIR)
+    host, restarting, *rest = world.cluster(5)
+    world.act(restarting, lambda core, now: core.pause(30, now))
+    world.net.run(0.1)
+    for other in (restarting, *rest):
+        world.kill(other)
+    world.net.after(away_s, lambda: world.restart(restarting))
+
+    def is_dropped() -> bool:
+        return restarting.name not in host.core.view().answering
+
+    assert not world.net.run(60, is_dropped), f"seed {seed}"
+    assert host.core.view().answering == {host.name, restarting.name}
+
+
+@seeded
 def test_a_host_that_did_not_run_itself_listens_before_it_judges(seed):
     """Paused for long or short, again and again, and often just after an answer was due."""
     world = GossipWorld(seed, FAIR)
