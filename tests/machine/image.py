@@ -3,6 +3,7 @@
 The guest has no network of its own (qemu's user network is closed to the outside), so the
 packages that scripts/quickstart would fetch are put in beforehand: Debian's by apt in a chroot,
 Python's as wheels in /opt/wheels. Everything else quickstart does itself, inside the guest.
+Tests that are not about quickstart find the same wheels installed in LIBRARIES.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from tests.support.paths import ROOT
 CACHE = Path(os.environ.get("EDGEK_MACHINE_CACHE", "/var/cache/edgek-machine"))
 MIRROR = os.environ.get("EDGEK_DEBIAN_MIRROR", "")  # "": debootstrap's own default
 DISK_MB = 4096
+LIBRARIES = "/opt/site"
 _BASE = (
     "systemd-sysv,udev,dbus,dbus-user-session,libpam-systemd,iproute2,"
     "iputils-ping,openssh-server,python3-venv,python3-pip,procps,curl,git,ca-certificates,kmod"
@@ -59,6 +61,7 @@ def build() -> tuple[Path, Path, Path, Path]:
         _debian(rootfs)
         add_python(rootfs)
         _wheels(rootfs / "opt" / "wheels")
+        _libraries(rootfs / "opt" / "wheels", Path(f"{rootfs}{LIBRARIES}"), wheels)
         _configure(rootfs, key)
         for old in CACHE.glob("*.img"):
             old.unlink()
@@ -110,6 +113,15 @@ def _wheels(into: Path) -> None:
         own.unlink()
 
 
+def _libraries(wheels: Path, into: Path, requirements: list[str]) -> None:
+    shutil.rmtree(into, ignore_errors=True)
+    sh(
+        CACHE / "pip" / "bin" / "pip", "install", "-q", "--disable-pip-version-check",
+        "--no-index", "--find-links", wheels, "--target", into, *requirements,
+    )  # fmt: skip
+    sh("chmod", "-R", "a+rX", into)
+
+
 def _configure(rootfs: Path, key: Path) -> None:
     def write(path: str, text: str, mode: int = 0o644) -> None:
         file = rootfs / path
@@ -128,6 +140,7 @@ def _configure(rootfs: Path, key: Path) -> None:
         "[Match]\nName=en* eth*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\n",
     )
     write("etc/resolv.conf", "nameserver 10.0.2.3\n")
+    write("etc/apt/sources.list", "")  # apt would wait minutes for a mirror that it cannot reach.
     sh("chroot", rootfs, "systemctl", "enable", "systemd-networkd", "ssh", "serial-getty@ttyS0")
     sh("chroot", rootfs, "systemctl", "disable", "haproxy")  # as quickstart does
     sh("chroot", rootfs, "systemctl", "disable", "nfs-server", "smbd", "nmbd", "samba-ad-dc")

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.machine.booted import CHECKOUT, machine  # noqa: F401 (a fixture)
+from tests.machine.booted import installed, machine  # noqa: F401 (fixtures)
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(3600)]
 LINK = "/dev/serial/by-id/usb-QEMU_QEMU_USB_SERIAL_A1-if00-port0"
@@ -87,9 +87,9 @@ def replug(box, wire, name):
     exchange(wire)
 
 
+@pytest.mark.usefixtures("installed")
 def test_a_pod_exchanges_bytes_through_a_replug_and_a_reboot(machine, tmp_path):  # noqa: F811
     wire = tmp_path / "wire"
-    machine.run(f"cd {CHECKOUT} && scripts/quickstart", timeout_s=1500)
     for path in ("/dev/vda", "/dev/mem"):
         assert b"cannot have it" in machine.run(f"edgek host device {path}", check=False).stderr
     by_host_path(machine, wire)

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.machine.booted import CHECKOUT, machine  # noqa: F401 (a fixture)
+from tests.machine.booted import installed, machine  # noqa: F401 (fixtures)
 from tests.machine.machine import Machine
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
@@ -43,9 +43,8 @@ GRANT_SMB = "edgek host share //127.0.0.1/media --name media --user anna"
 
 
 @pytest.fixture(scope="module")
-def box(machine: Machine) -> Machine:  # noqa: F811
-    machine.run(f"cd {CHECKOUT} && scripts/quickstart", timeout_s=1500)
-    return machine
+def box(installed: Machine) -> Machine:  # noqa: F811
+    return installed
 
 
 def until(box: Machine, condition: str) -> None:

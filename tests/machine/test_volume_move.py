@@ -10,7 +10,7 @@ import json
 
 import pytest
 
-from tests.machine.booted import CHECKOUT, machine, say  # noqa: F401 (a fixture)
+from tests.machine.booted import CHECKOUT, checkout, machine, say  # noqa: F401 (fixtures)
 from tests.machine.machine import Machine
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
@@ -51,8 +51,8 @@ def volumes(box: Machine, node: str) -> list[dict]:
     return json.loads(edgek(box, node, "get pv -o json"))["items"]
 
 
+@pytest.mark.usefixtures("checkout")
 def test_a_power_cut_after_the_switch_leaves_one_good_copy(machine: Machine) -> None:  # noqa: F811
-    machine.run(f"cd {CHECKOUT} && . scripts/lib/venv.sh && venv_ensure", timeout_s=900)
     up = json.loads(machine.out(f"{CLUSTER} up --nodes 2", timeout_s=900))
     edgek(machine, "node1", "apply -f -", MANIFEST)
     edgek(machine, "node1", "wait pod/writer --for=jsonpath={.status.phase}=Succeeded --timeout=5m")
