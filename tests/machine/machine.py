@@ -24,8 +24,10 @@ _SSH_OPTIONS = (
 class Machine:
     """Use as a context manager. The base image is never written: each machine has an overlay."""
 
-    QEMU: tuple[str, ...] = ("qemu-system-x86_64", "-cpu", "max")
-    KERNEL_OPTIONS = "console=ttyS0"
+    # A processor without AVX is cheaper to emulate. On a busy machine, the guest would take its
+    # TSC for unstable and change to a clock that is slow to read.
+    QEMU: tuple[str, ...] = ("qemu-system-x86_64", "-cpu", "Nehalem")
+    KERNEL_OPTIONS = "console=ttyS0 mitigations=off tsc=reliable"
     _inside: tuple[str, ...] = ()  # the start of the command lines of qemu and ssh
 
     def __init__(self, disk: Path, kernel: Path, initrd: Path, key: Path, work: Path) -> None:
