@@ -179,7 +179,10 @@ def test_nat_is_refused_and_a_vpn_is_then_chosen(site, internet, tmp_path):
 def pair(site: Site) -> Site:
     """The same hosts, of which `attic` and `shed` are members and share a switch. A cluster admits
     the release only while a member has it, so `shed` is the founder."""
-    attic, _, shed = site
+    attic, cellar, shed = site
+    # It may not have heard of its removal from attic's first cluster, which ends here.
+    cellar.run("edgek uninstall --purge --yes")
+    pod_paths.install(cellar)
     shed.run("edgek apply -f -", pod_paths.WEB)
     join(attic, shed)
     assert_pods_talk(attic, shed)

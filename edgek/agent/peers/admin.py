@@ -209,12 +209,17 @@ class ClusterAdmin:
                     "may have deleted some of them since",
                     hint="use --discard; the old store is kept as store.before-join",
                 )
-        elif others and self._trust.node_name in self._members():
+        elif others and not self._is_removed():
             raise Forbidden(
                 f"join: this host already belongs to a cluster of {len(others) + 1} members",
                 hint=f"run edgek node remove {self._trust.node_name} on another member; then stop "
                 "the agent here, move its state directory away, and join again",
             )
+
+    def _is_removed(self) -> bool:
+        """The deletion of its Member may not have arrived before the others stopped replicating."""
+        is_told = bool(self._membership.view.removed_by)
+        return is_told or self._trust.node_name not in self._members()
 
     def _others(self) -> list[str]:
         return [name for name in self._members() if name != self._trust.node_name]

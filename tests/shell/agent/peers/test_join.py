@@ -552,6 +552,17 @@ async def test_a_member_of_many_joins_nobody_else(tmp_path):
         assert after.restarts == []
 
 
+async def test_a_host_that_is_told_of_its_removal_joins_another_cluster(tmp_path):
+    first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
+    third = make_host(tmp_path / "3", "n3")
+    async with running(first, third):
+        after = await joined(first, second)
+        await after.knows(first, after)
+        after.members.view = evolve(after.members.view, removed_by="n1")
+        said = await after.cluster.join(line(third), "discard")
+    assert (said["cluster"], after.restarts) == (third.who.cluster_id, [1])
+
+
 async def test_a_removed_host_that_has_not_heard_of_it_joins_again_without_what_it_holds(tmp_path):
     """Its store is full of the cluster's objects, deleted ones perhaps among them."""
     first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
