@@ -54,6 +54,7 @@ def checkout(machine: Machine) -> Machine:
     compiled = (ROOT / "edgek").rglob("*.pyc")
     machine.put_tree(ROOT, [str(file.relative_to(ROOT)) for file in compiled], CHECKOUT)
     machine.run(f"set -e; cd {CHECKOUT}; chmod -R a+rX /srv; {MAKE_VENV}", timeout_s=600)
+    machine.run("echo CLUSTER_READY_S=400 >> /etc/environment")  # for scripts/cluster
     return machine
 
 
