@@ -26,6 +26,8 @@ from tests.support.polling import until, until_equal
 
 CLONE = "/home/pi/edgek"
 PR_CAPBSET_DROP, CAP_IPC_LOCK, CAP_SYS_NICE, CAP_SYS_RESOURCE = 24, 14, 23, 24
+# Only a hang takes this long. Beside other tests, apt and pip get a fraction of a core.
+HANG_S = 1500
 FENCER = "$(systemctl show --value --property=MainPID edgek-fencer)"
 # Holds the lock of apt and dpkg for five seconds, as unattended-upgrades does.
 LOCK = """setsid -f perl -MFcntl -e 'open F, ">/var/lib/dpkg/lock-frontend";
@@ -49,7 +51,7 @@ def pack(content: bytes, folder: Path) -> Path:
 
 def on_a_terminal(host: Host, line: str, keys: str = "") -> str:
     script = f"script -qec {shlex.quote(line)}"
-    return host.run(f"runuser -l pi -c {shlex.quote(script)}", keys, timeout_s=600)
+    return host.run(f"runuser -l pi -c {shlex.quote(script)}", keys, timeout_s=HANG_S)
 
 
 def assert_services_are_off(host: Host) -> None:
@@ -130,7 +132,7 @@ def test_it_installs_where_priorities_and_higher_limits_are_denied(boot, file):
     with ThreadPoolExecutor(1) as pool:  # Only that thread and its children lose them.
         host = pool.submit(boot_as_lxc).result()
     shutil.copy(file, host.path("/srv/edgek"))
-    host.run("/srv/edgek install --packages --sample", timeout_s=600)
+    host.run("/srv/edgek install --packages --sample", timeout_s=HANG_S)
     assert_serves(host)
     assert "SCHED_OTHER" in host.run(f"systemctl is-active edgek-fencer; chrt --pid {FENCER}")
     report = json.loads(host.attempt("edgek doctor -o json").stdout)
@@ -161,7 +163,7 @@ def test_two_commands_give_a_cluster_that_outlives_an_upgrade_of_debian(boot, fi
 
     assert first.run("podman --version").startswith("podman version 4.3")
     first.run("sed -i s/bookworm/trixie/ /etc/apt/sources.list")
-    first.run(f"apt-get update && {APT} dist-upgrade", timeout_s=600)
+    first.run(f"apt-get update && {APT} dist-upgrade", timeout_s=HANG_S)
     assert first.run("podman --version").startswith("podman version 5.4")
     first.reboot()
     assert first.run("cat /etc/debian_version").startswith("13.")
