@@ -15,15 +15,19 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass
+from itertools import filterfalse
 from pathlib import Path
 
 from scripts.lib import long_record, report, tiers
 from scripts.lib.long_record import NONE, Row
 
-NARROWING = ("EDGEK_SEEDS", "EDGEK_EXAMPLES")
+# Any other of the tests' variables may make a test smaller, whose pass must not be recorded.
+HARMLESS = re.compile(
+    r"EDGEK_(FIRST_SEED|LONG|SKIP_MISSING|KUBERNETES_BIN|TEST_LOGS|SCREENSHOTS|\w+_(CACHE|MIRROR))"
+)
 ALONE = re.compile(r"mark\.(alone|emulated)")
 POLL_S = 0.2
-WITHOUT_LONG = "To run only some tests, seeds or examples, leave out --long."
+WITHOUT_LONG = "To run only some tests, seeds or examples, or a smaller test, leave out --long."
 
 
 @dataclass
@@ -167,7 +171,8 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=math.inf)
     parser.add_argument("--workers", type=int, default=2 * len(os.sched_getaffinity(0)))
     args, unknown = parser.parse_known_intermixed_args()
-    if refused := [*unknown, *filter(os.environ.get, NARROWING)]:
+    variables = [name for name, value in os.environ.items() if name.startswith("EDGEK_") and value]
+    if refused := [*unknown, *filterfalse(HARMLESS.fullmatch, variables)]:
         sys.exit(
             f"scripts/test: --long runs whole files, and takes no {refused[0]}. {WITHOUT_LONG}"
         )

@@ -228,12 +228,13 @@ def test_a_long_run_goes_on_from_its_record_and_keeps_a_failing_seed(project):
     done, ran = project.run_long("tests/e2e", EDGEK_FIRST_SEED="5")
     assert (done.returncode, ran) == (0, [("bad", "5"), ("good", "5")])
     assert project.record()["bad"][1] == seed, "another seed says nothing about the kept one"
-    done, ran = project.run_long(EDGEK_SEEDS="7")
-    assert (done.returncode, ran) == (1, [])
-    assert "takes no EDGEK_SEEDS" in done.stderr
+    for narrowing in ("EDGEK_SEEDS", "EDGEK_PHOTOS"):
+        done, ran = project.run_long(**{narrowing: "7"})
+        assert (done.returncode, ran) == (1, [])
+        assert f"takes no {narrowing}" in done.stderr
 
     second = project.commit()
-    done, ran = project.run_long()
+    done, ran = project.run_long(EDGEK_RIG_CACHE="cache")
     assert (done.returncode, ran) == (0, [("bad", seed)])
     assert project.record() == {"bad": (second, "-"), "good": (first, "-")}
 
