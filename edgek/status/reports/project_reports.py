@@ -52,7 +52,7 @@ from edgek.projects.updates.attempts.group_waits import Wait
 from edgek.projects.updates.points import damage, damage_advice, new_points, restore_plan, timeline
 from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
-from edgek.status.behaviours.registry import behaviour_of, settled
+from edgek.status.behaviours.registry import behaviour_of, judging, remembering, settled
 from edgek.status.reports import starts
 from edgek.util.tasks.sliced import Sliced, at_once
 
@@ -77,7 +77,8 @@ def names(snapshot: Snapshot) -> list[str]:
 
 def overview(project: Project, now: float) -> answers.Overview:
     """Return a project's line in `edgek project list`."""
-    snapshot = project.snapshot
+    snapshot = remembering(project.snapshot)
+    project = Project(project.name, snapshot)
     workloads = project.workloads()
     claims = snapshot.list(PersistentVolumeClaim, project.name)
     pods = list(filter(podstate.is_active, snapshot.list(Pod, project.name)))
@@ -116,13 +117,15 @@ def _hosts(project: Project) -> list[str]:
 
 
 def state_of_project(project: Project, now: float) -> Sliced[str]:
-    """Return the word for a project's state, such as Running or Failing."""
+    """Return the word for a project's state, such as Running or Failing.
+
+    The project's snapshot comes from `remembering`."""
     states, stages = [], set[Stage]()
     for workload in project.workloads():
         pods = project.pods(workload)
         states.append(state.of_workload(workload, pods))
         if states[-1] == state.RUNNING and COMPOSE_SERVICE not in workload.metadata.labels:
-            stages.add(_stage_of_manifest(workload, pods, project.snapshot, now))
+            stages.add((yield from _stage_of_manifest(workload, pods, project.snapshot, now)))
         yield
     if not states:
         return DOWN
@@ -145,12 +148,12 @@ def _are_all_hosts_away(project: Project) -> bool:
 
 def _stage_of_manifest(
     workload: AnyWorkload, pods: Sequence[Pod], snapshot: Snapshot, now: float
-) -> Stage:
+) -> Sliced[Stage]:
     """Return the stage of a workload that is meant to run and is no Compose service.
 
     As with a service, one whose earlier version still works is not failing. A pod that is ready
     between two crashes does not work."""
-    verdict = settled(workload, snapshot, now)
+    verdict = yield from judging(workload, snapshot, now)
     if verdict.state == SETTLED:
         return Stage.HEALTHY
     is_failing = verdict.state == UNSETTLED

@@ -59,6 +59,7 @@ class Steps(trio.abc.Instrument):
         (f"{OWN}/inspect/deployments/default/web", "*/*"),
         (f"{OWN}/describe/nodes/-/n1", "*/*"),
         (f"{OWN}/loops", "*/*"),
+        (f"{OWN}/dashboard/projects", "*/*"),
         (f"{OWN}/dashboard/projects/default/dismissal", "*/*"),
         ("/metrics", "*/*"),
         ("/api/v1/pods", "application/json"),
