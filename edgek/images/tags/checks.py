@@ -91,7 +91,7 @@ class Checker:
         writes: list[Write] = []
         for key, own in found.items():
             if isinstance(workload := self.cache.snapshot.find(key), Workload):
-                entries = {use.image: _entry(use, workload, scheduled) for use in own}
+                entries = {use.image: _entry(use, workload, scheduled, self.node) for use in own}
                 writes += followed_tags.record(workload, entries, self.node)
         await self.commit(writes)
         return uses
@@ -183,10 +183,12 @@ def _logins(workload: Workload, image: str, snapshot: Snapshot) -> tuple[Credent
     return credentials_for(image, filter(None, secrets))
 
 
-def _entry(use: Use, workload: Workload, scheduled: bool) -> Offer:
+def _entry(use: Use, workload: Workload, scheduled: bool, node: str) -> Offer:
     entry = offers.known(workload).get(use.image, Offer())
     if use.error is None:
         return (use.news or entry).with_problem(None)
+    # Every host shows the problem, but only this one has met it. The others may reach the registry.
+    failed = evolve(entry.with_problem(use.error), problem=f"on host {node}, {use.error}")
     # The details in parentheses may vary during one outage, and each change would be a write.
-    lasts = entry.problem.partition(" (")[0] == use.error.message.partition(" (")[0]
-    return entry.with_problem(use.error) if scheduled and not lasts else entry
+    lasts = entry.problem.partition(" (")[0] == failed.problem.partition(" (")[0]
+    return failed if scheduled and not lasts else entry

@@ -199,7 +199,9 @@ async def test_a_limit_or_an_outage_is_named_once_and_waited_out(site, answer, w
         await trio.sleep(4.5 * HOUR)
         before = s.store.revision()
         await trio.sleep(4 * HOUR)
-        assert [words in warning for warning in s.warnings()] == [True]
+        (warning,) = s.warnings()
+        assert words in warning
+        assert "reg.test/web: on host n1, " in warning
         assert 2 <= len(s.hosts.methods()) <= most
         assert s.store.revision() == before
         s.hosts.answer = lambda *_: None
