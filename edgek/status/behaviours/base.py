@@ -14,7 +14,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Judge
 from edgek.status.explain.dry_run import PodSet
 from edgek.status.explain.why import Explain
-from edgek.status.printers.describe import Describe, plain
+from edgek.status.printers.describe import Describe, all_fields
 from edgek.status.printers.tables import Column
 from edgek.util.classes import frozen
 
@@ -35,7 +35,7 @@ class Behaviour:
     settled: Judge | None = None  # for `status` and `wait`; None if it is always settled
     why: Explain | None = None  # for `why`
     loop: DescribeLoop | None = None  # for `loops`; a Workload has a default
-    describe: Describe = plain  # for `describe`
+    describe: Describe = all_fields  # for `describe`
     dry_run: Callable[[Any, Snapshot], PodSet | None] | None = None  # the pods an apply would make
 
 

@@ -14,6 +14,7 @@ from edgek.cluster.store.api import Document, Listing
 from edgek.status.printers.ages import age
 from edgek.status.printers.describe_pods import Page, labels, times_of
 from edgek.status.printers.tables import NONE, event_source
+from edgek.util.safe_text import yaml_text
 
 EVENTS_MAX = 100  # newest ones shown
 
@@ -54,6 +55,21 @@ def created(page: Page, doc: Document) -> None:
 def plain(page: Page, doc: Document, _reader: Reader, _now: float) -> None:
     labels(page, doc["metadata"])
     created(page, doc)
+
+
+def all_fields(page: Page, doc: Document, reader: Reader, now: float) -> None:
+    """Describe a kind that has no lines of its own by its fields, as a manifest has them."""
+    plain(page, doc, reader, now)
+    for name, value in doc.items():
+        if name in ("apiVersion", "kind", "metadata"):
+            continue
+        title = name[0].upper() + name[1:]
+        if value and isinstance(value, dict | list):
+            page.heading(title)
+            for line in yaml_text(value).splitlines():
+                page.line(f"  {line}")
+        else:
+            page.field(title, NONE if value in (None, "", [], {}) else value)
 
 
 def controlled_by(page: Page, doc: Document) -> None:

@@ -248,6 +248,28 @@ async def test_describe_answers_text_with_events():
         assert node.status == 404
 
 
+async def test_describe_shows_the_fields_of_a_kind_without_lines_of_its_own():
+    rule = {"from": [{"ipBlock": {"cidr": "192.0.2.0/24"}}]}
+    policy = {
+        "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "lan"},
+        "spec": {"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [rule]},
+    }  # fmt: skip
+    priority = {
+        "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "low"},
+        "value": 0,
+    }  # fmt: skip
+    async with serving() as world:
+        client = await world.client()
+        await client.ask("POST", APPLY, {"items": [policy, priority]})
+        path = "/apis/edgek.dev/v1/describe"
+        text = (await client.ask("GET", f"{path}/networkpolicies/default/lan")).body.decode()
+        assert "Spec:\n" in text
+        assert "  podSelector:\n    matchLabels:\n      app: web\n" in text
+        assert "cidr: 192.0.2.0/24\n" in text
+        text = (await client.ask("GET", f"{path}/priorityclasses/-/low")).body.decode()
+        assert "Value:                   0\n" in text
+
+
 async def test_a_table_comes_as_text_for_the_command_line():
     async with serving() as world:
         client = await world.client()

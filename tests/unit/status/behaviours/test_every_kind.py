@@ -11,7 +11,7 @@ from edgek.api.registry import KINDS
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.host.facts.health import HealthRegistry
 from edgek.status.behaviours.registry import BEHAVIOURS, behaviour_of
-from edgek.status.printers.describe import plain
+from edgek.status.printers.describe import all_fields
 from tests.support.benches.controllerkit import config, facts
 
 HOST = Host(config(), facts(), HealthRegistry(), lambda: "192.0.2.1")
@@ -26,7 +26,7 @@ def gaps(kind, behaviour, controllers=CONTROLLERS):
         needed["a controller for its status"] = any(watched)
     if issubclass(kind.cls, Workload):
         needed["ON_NODE_LOST"] = isinstance(getattr(kind.cls, "ON_NODE_LOST", None), OnNodeLost)
-        needed["describe"] = behaviour.describe is not plain
+        needed["describe"] = behaviour.describe is not all_fields
         needed |= {part: getattr(behaviour, part) for part in ("settled", "why", "dry_run")}
     elif hasattr(getattr(kind.cls(), "spec", None), "template"):
         needed["the base class Workload"] = False
