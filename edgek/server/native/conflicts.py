@@ -59,10 +59,7 @@ def warnings(context: Context) -> Iterator[Cause]:
     for row in (*_deleted(context), *_conflicts(context, records)):
         key = ObjectKey(row["kind"], row["namespace"], row["name"])
         if lost := next((it for it in row["lost"] if it["byPerson"]), None):
-            reasons[key] = (
-                f"an edit made on {lost['node']} at {lost['time']} is not in effect, "
-                f"because it lost to {_winner(row, lost)}"
-            )
+            reasons[key] = f"an edit made on {lost['node']} at {lost['time']} {_fate(row, lost)}"
     for key, reason in sorted(reasons.items()):
         where = ("-n", key.namespace) if key.namespace else ()
         dismiss = edgek("conflicts", "--dismiss", f"{key.kind.lower()}/{key.name}", *where)
@@ -77,12 +74,11 @@ def warnings(context: Context) -> Iterator[Cause]:
         yield Cause(key, key, WARNING, reason, remedy_of(steps), topic=topic, steps=steps)
 
 
-def _winner(row: dict[str, Any], lost: dict[str, Any]) -> str:
-    if "uid" in row:
-        return f"its deletion on {row['kept']['node']}"
+def _fate(row: dict[str, Any], lost: dict[str, Any]) -> str:
     if lost.get("editedSince"):  # The value in effect is no longer the one that it lost to.
-        return "another change"
-    return f"another change on {row['kept']['node']}"
+        return "lost to another change, and is not in effect unless a later edit made it again"
+    winner = "its deletion" if "uid" in row else "another change"
+    return f"is not in effect, because it lost to {winner} on {row['kept']['node']}"
 
 
 def _listed(context: Context) -> dict[str, Any]:

@@ -38,7 +38,9 @@ async def other(edgek):
 async def test_a_restore_shows_what_it_would_undo_and_needs_consent(edgek, other):
     store = edgek.world.store
     await lose_a_key(edgek, other, "mine")
-    assert "Warning    secret/s: an edit made on" in await edgek("status")
+    status = " ".join((await edgek("status")).split())
+    assert "Warning secret/s: an edit made on" in status
+    assert "is not in effect unless a later edit made it again" in status
     listed = await edgek("conflicts")
     assert "(the object was edited since)" in listed
     restore = re.search(r"^to restore a lost value: edgek (.*)$", listed, re.MULTILINE)[1].split()
